@@ -172,6 +172,45 @@ fn a_key_outlives_its_segment_file_unless_its_message_was_discarded() {
 }
 
 #[test]
+fn an_update_keeps_its_place_and_a_replaced_delivery_stays_away_after_a_crash() {
+    let mut broker = BrokerProcess::start_with(&SMALL);
+    let channel = confirming(broker.channel());
+    channel.declare(
+        &QueueSpec::quorum("q")
+            .argument("x-message-deduplication", true)
+            .argument("x-deduplication-keep", "update"),
+    );
+    send(&channel, &keyed("q", "a", "a1"));
+    assert_eq!(channel.get_soon("q").text(), "a1");
+    for text in ["b1", "a2", "b2", "c1"] {
+        send(&channel, &keyed("q", &text[..1], text));
+    }
+    flush_journal(&channel, QueueSpec::quorum);
+    broker.kill9();
+    broker.restart();
+    assert_eq!(broker.channel().take_all("q"), ["b2", "a2", "c1"]);
+}
+
+#[test]
+fn a_scheduled_message_fails_if_empty_and_is_ready_as_a_dead_letter() {
+    let broker = BrokerProcess::start();
+    let channel = confirming(broker.channel());
+    channel.declare(&QueueSpec::durable("failed"));
+    channel.declare(
+        &QueueSpec::durable("q")
+            .argument("x-max-length", 1)
+            .argument("x-dead-letter-exchange", "")
+            .argument("x-dead-letter-routing-key", "failed"),
+    );
+    for text in ["dropped", "kept"] {
+        send(&channel, &scheduled("q", text, now_ms() + HOUR_MS));
+    }
+    assert_eq!(channel.get_soon("failed").text(), "dropped");
+    let path = "/api/queues/%2F/q?if-empty=true";
+    assert_eq!(broker.http().send("DELETE", path, None).status, 400);
+}
+
+#[test]
 fn a_backup_holds_them() {
     let mut broker = BrokerProcess::start_with(&SMALL);
     let channel = confirming(broker.channel());

@@ -87,6 +87,8 @@ mod memory_tests;
 mod scenarios;
 #[cfg(test)]
 mod script;
+#[cfg(test)]
+mod work_tests;
 
 pub use absent::ABSENT;
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};

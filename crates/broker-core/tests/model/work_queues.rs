@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use broker_core::Timestamp;
 use broker_core::queue::{
-    ChannelId, Consumer, ConsumerId, Delivery, DispatchBudget, Effect, EnqueueRun, Entry, EntryId,
-    EntryState, Pause, QueueMachine, RemovalReason, ReturnCause, Settlement, WorkRecord,
+    ChannelId, Consumer, ConsumerId, Delivery, DiscardCause, DispatchBudget, Effect, EnqueueRun,
+    Entry, EntryId, EntryState, Pause, QueueMachine, RemovalReason, ReturnCause, Settlement,
+    WorkRecord,
 };
 use broker_core::settings::{DelayedRetry, DelayedRetryKind, Overflow, QueueKind, QueueSettings};
 use broker_core::work_queue::{
@@ -32,7 +33,7 @@ enum Op {
     },
     Settle {
         nth: usize,
-        requeue: bool,
+        how: Settlement,
     },
     Get {
         no_ack: bool,
@@ -56,9 +57,14 @@ fn op() -> impl Strategy<Value = Op> {
         0u8..2,
         prop::bool::weighted(0.1),
     );
+    let how = prop_oneof![
+        6 => Just(Settlement::Ack),
+        3 => Just(Settlement::Requeue(ReturnCause::Reject)),
+        1 => Just(Settlement::Discard(DiscardCause::Reject)),
+    ];
     prop_oneof![
         12 => publish.prop_map(|(delay, group, key, priority, is_moved)| Op::Publish { delay, group, key, priority, is_moved }),
-        8 => (0usize..4, prop::bool::weighted(0.3)).prop_map(|(nth, requeue)| Op::Settle { nth, requeue }),
+        8 => (0usize..4, how).prop_map(|(nth, how)| Op::Settle { nth, how }),
         3 => any::<bool>().prop_map(|no_ack| Op::Get { no_ack }),
         2 => Just(Op::Consume),
         1 => Just(Op::Cancel),
@@ -70,21 +76,21 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 fn settings() -> impl Strategy<Value = QueueSettings> {
-    let keys = (any::<bool>(), prop::sample::select(vec![0, 30, 1_000])).prop_map(
-        |(is_last, window_ms)| DeduplicationSettings {
+    use DeduplicationKeep::{First, Last, Update};
+    let keep = prop::sample::select(vec![First, First, Last, Update]);
+    let keys = (keep, prop::sample::select(vec![0, 30, 1_000])).prop_map(|(keep, window_ms)| {
+        DeduplicationSettings {
             source: KeySource::MessageId,
-            window_ms: if is_last { 0 } else { window_ms },
+            window_ms: if keep == First { window_ms } else { 0 },
             max_keys: 100,
-            keep: if is_last {
-                DeduplicationKeep::Last
-            } else {
-                DeduplicationKeep::First
-            },
-        },
-    );
-    let groups = weighted(0.7, 1u32..3).prop_map(|max_unacked| GroupSettings {
+            keep,
+        }
+    });
+    let limits = (weighted(0.7, 1u32..3), weighted(0.3, 1u32..4));
+    let groups = limits.prop_map(|(max_unacked, max_length)| GroupSettings {
         source: KeySource::AppId,
         max_unacked,
+        max_length,
     });
     let rate = (1u64..4, 1u64..4).prop_map(|(deliveries, burst)| DeliveryRate {
         deliveries,
@@ -113,9 +119,15 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
                 groups,
                 rate,
                 max_unacked,
+                logs_notes: false,
             };
             QueueSettings {
-                work: (work != WorkSettings::default()).then(|| Arc::new(work)),
+                work: (work != WorkSettings::default()).then(|| {
+                    Arc::new(WorkSettings {
+                        logs_notes: true,
+                        ..work
+                    })
+                }),
                 max_length,
                 overflow: if rejects {
                     Overflow::RejectPublish
@@ -139,6 +151,11 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
 
 #[derive(Clone, Debug)]
 struct Listed {
+    /// Its own id, or that of the message whose place it has.
+    place: u64,
+    was_scheduled: bool,
+    /// Whether it was replaced while it was unacked.
+    is_outdated: bool,
     due: u64,
     group: Option<u64>,
     key: Option<u64>,
@@ -198,6 +215,20 @@ impl World {
             .collect()
     }
 
+    /// Returns the next of the chosen messages that are ready.
+    fn next_of(&self, is_chosen: impl Fn(&Listed) -> bool) -> Option<u64> {
+        let (due, others): (Vec<_>, Vec<_>) = self
+            .list
+            .iter()
+            .filter(|(_, own)| self.is_ready(own) && is_chosen(own))
+            .partition(|(_, own)| own.was_scheduled);
+        let first_due = due.into_iter().min_by_key(|(_, own)| own.due);
+        let candidates = others.into_iter().chain(first_due);
+        candidates
+            .min_by_key(|(_, own)| own.place)
+            .map(|(id, _)| *id)
+    }
+
     /// Returns the message that each group offers.
     fn offers(&self) -> BTreeMap<Option<u64>, u64> {
         let limit = self
@@ -206,24 +237,37 @@ impl World {
             .as_ref()
             .and_then(|groups| groups.max_unacked);
         let mut offers = BTreeMap::new();
-        for (id, message) in self.list.iter().filter(|(_, own)| self.is_ready(own)) {
+        for message in self.list.values().filter(|own| self.is_ready(own)) {
             let group = self.list.values().filter(|own| own.group == message.group);
             let in_progress = group
                 .filter(|own| own.is_unacked || own.retry_at > self.now)
                 .count();
             if message.group.is_none() || limit.is_none_or(|limit| in_progress < limit as usize) {
-                offers.entry(message.group).or_insert(*id);
+                offers.entry(message.group).or_insert_with(|| {
+                    self.next_of(|own| own.group == message.group)
+                        .expect("one is ready")
+                });
             }
         }
         offers
     }
 
+    fn is_remembered(&self, key: u64) -> bool {
+        self.remembered
+            .get(&key)
+            .is_some_and(|until| *until > self.now)
+    }
+
     fn is_known(&self, key: u64) -> bool {
-        self.list.values().any(|own| own.key == Some(key))
+        let ttl_ms = self.settings.message_ttl_ms;
+        let is_deliverable = |own: &Listed| {
+            own.is_unacked || ttl_ms.is_none_or(|ttl| own.due + ttl > self.now.max(own.retry_at))
+        };
+        self.is_remembered(key)
             || self
-                .remembered
-                .get(&key)
-                .is_some_and(|until| *until > self.now)
+                .list
+                .values()
+                .any(|own| own.key == Some(key) && is_deliverable(own))
     }
 
     fn remove(&mut self, id: u64, forgets: bool) {
@@ -241,6 +285,13 @@ impl World {
         let id = delivery.entry.0;
         let message = self.list[&id].clone();
         assert!(self.is_ready(&message), "{id} is delivered early or twice");
+        assert!(!message.is_outdated, "{id} follows its replacement");
+        if self.kind == QueueKind::Classic && self.work.groups.is_none() {
+            assert_eq!(
+                self.next_of(|own| own.priority == message.priority),
+                Some(id)
+            );
+        }
         assert!(
             self.work
                 .max_unacked
@@ -323,11 +374,15 @@ impl World {
                 } => Some(id),
                 Effect::Removed { id, why, .. } => {
                     let message = &self.list[&id.0];
-                    assert_eq!(
-                        message.is_unacked,
-                        why == RemovalReason::Acked,
+                    let is_settled = matches!(why, RemovalReason::Acked | RemovalReason::Discarded);
+                    let is_outdated = why == RemovalReason::Replaced && message.is_outdated;
+                    assert!(
+                        message.is_unacked == is_settled || is_outdated,
                         "{id:?} left as {why:?}"
                     );
+                    if why == RemovalReason::Replaced && !is_outdated {
+                        assert!(id.0 < self.last_id && self.list[&self.last_id].key == message.key);
+                    }
                     if why == RemovalReason::Expired {
                         assert!(
                             message.due + self.settings.message_ttl_ms.expect("it is valid here")
@@ -342,13 +397,7 @@ impl World {
                                 .any(|(_, own)| self.is_ready(own))
                         );
                     }
-                    self.remove(
-                        id.0,
-                        matches!(
-                            why,
-                            RemovalReason::Purged | RemovalReason::DiscardedByOperator
-                        ),
-                    );
+                    self.remove(id.0, why != RemovalReason::Acked);
                     Some(id)
                 }
                 Effect::Returned {
@@ -426,7 +475,7 @@ impl World {
             .work
             .deduplication
             .clone()
-            .filter(|_| is_known && !is_moved);
+            .filter(|_| key.is_some() && !is_moved);
         let keep = rules.map(|rules| rules.keep);
         let left_as = |wanted| {
             Vec::from_iter(effects.iter().filter_map(|effect| match effect {
@@ -437,7 +486,7 @@ impl World {
         let is_refused = effects
             .iter()
             .any(|effect| matches!(effect, Effect::Refused { .. }));
-        let is_duplicate = keep == Some(DeduplicationKeep::First);
+        let is_duplicate = is_known && keep == Some(DeduplicationKeep::First);
         assert_eq!(
             left_as(RemovalReason::Duplicate),
             Vec::from_iter(is_duplicate.then_some(number))
@@ -446,26 +495,59 @@ impl World {
             !is_duplicate || effects.len() == 1,
             "a duplicate drops nothing"
         );
-        let replaces = keep == Some(DeduplicationKeep::Last) && !is_refused;
+        let replaces = keep.is_some_and(|keep| keep != DeduplicationKeep::First);
+        let is_replaced = |own: &Listed| replaces && own.key == key && !own.is_unacked;
+        let of_group = Vec::from_iter(
+            self.list
+                .values()
+                .filter(|own| group.is_some() && own.group == group),
+        );
+        let is_full = self
+            .work
+            .group_max_length()
+            .is_some_and(|limit| of_group.len() >= limit as usize);
+        if is_full && !is_duplicate && !of_group.into_iter().any(is_replaced) {
+            assert!(is_refused && self.follower.may_have_refused_newest());
+        } else {
+            assert!(!is_refused || self.settings.max_length.is_some());
+        }
         let older = self
             .list
             .iter()
-            .filter(|(_, own)| replaces && own.key == key && !own.is_unacked);
-        assert_eq!(
-            left_as(RemovalReason::Replaced),
-            Vec::from_iter(older.map(|(id, _)| *id))
-        );
+            .filter(|(_, own)| !is_refused && is_replaced(own));
+        let older = Vec::from_iter(older.map(|(id, _)| *id));
+        assert_eq!(left_as(RemovalReason::Replaced), older);
         if !is_duplicate && !is_refused {
             let window_ms = self
                 .work
                 .deduplication
                 .as_ref()
                 .map_or(0, |rules| rules.window_ms);
-            let until = if is_known { 0 } else { self.now + window_ms };
+            let until = if key.is_some_and(|key| self.is_remembered(key)) {
+                0
+            } else {
+                self.now + window_ms
+            };
             let due = due.unwrap_or(now).0;
+            let was_scheduled = due > self.now;
+            let mut place = number;
+            if keep == Some(DeduplicationKeep::Update)
+                && !was_scheduled
+                && let Some(first) = older.first()
+            {
+                place = self.list[first].place;
+                // For a moment, its group may offer a message of another priority.
+                self.passed_by.remove(&group);
+            }
+            for own in self.list.values_mut() {
+                own.is_outdated |= replaces && own.key == key && own.is_unacked;
+            }
             self.list.insert(
                 number,
                 Listed {
+                    place,
+                    was_scheduled,
+                    is_outdated: false,
                     due,
                     group,
                     key,
@@ -536,13 +618,8 @@ impl World {
                 priority,
                 is_moved,
             } => self.publish((delay, group, key), priority, is_moved),
-            Op::Settle { nth, requeue } => {
+            Op::Settle { nth, how } => {
                 let ids = Vec::from_iter(self.unacked().get(nth).copied().map(EntryId));
-                let how = if requeue {
-                    Settlement::Requeue(ReturnCause::Reject)
-                } else {
-                    Settlement::Ack
-                };
                 self.leader.settle(now, CHANNEL, &ids, how, &mut effects);
             }
             Op::Get { no_ack } => {
@@ -601,6 +678,11 @@ impl World {
         self.leader.dispatch(now, &mut budget, &mut effects);
         self.apply(effects);
 
+        assert!(
+            self.list
+                .values()
+                .all(|own| own.is_unacked || !own.is_outdated)
+        );
         let counts = self.leader.counts();
         let ready = self.list.values().filter(|own| self.is_ready(own)).count() as u64;
         assert_eq!(

@@ -322,6 +322,11 @@ impl<'a> Subject<'a> {
                 require(
                     self.other_copies().any(is_original),
                     "it was the first with its key",
+                )?;
+                let mut originals = self.other_copies().filter(|other| is_original(other));
+                require(
+                    originals.any(|copy| !Self { copy, ..*self }.has_failed(self.copy.arrived, at)),
+                    "its original had left unprocessed",
                 )
             }
             // Without a death, `judge_unleased` applies.
@@ -332,6 +337,30 @@ impl<'a> Subject<'a> {
             RemovalReason::Purged => Ok(()),
             _ => Err("no workload asks for that"),
         }
+    }
+
+    /// Returns whether it had died or left unprocessed before `before`, and no fault or failover
+    /// can have brought it back until `until`.
+    fn has_failed(&self, before: Duration, until: Duration) -> bool {
+        use RemovalReason::{Acked, AutoAcked};
+        let died = self
+            .copy
+            .steps
+            .iter()
+            .rfind(|seen| matches!(seen.step, CopyStep::Died(_)));
+        let failed_at = match self.final_removal() {
+            Some(last) if matches!(last.reason, Acked | AutoAcked) => None,
+            last => {
+                let died = died.filter(|seen| !self.is_by_deposed_leader(seen));
+                died.map(|seen| seen.at)
+                    .or(last.map(|last| last.effective_at))
+            }
+        };
+        failed_at.is_some_and(|at| {
+            at < before
+                && self.timeline.faults_during(at..until) == 0
+                && !self.timeline.has_failover(self.queue(), at..until)
+        })
     }
 
     /// A cut-off node keeps the messages that it accepts for "a classic queue that the other nodes

@@ -1,0 +1,168 @@
+//! The work queue rules that the model test does not reach, because its settings never change and all
+//! its messages are persistent.
+
+use std::sync::Arc;
+
+use super::dispatch::no_quota;
+use super::{ChannelId, DiscardCause, Entry, EntryId, QueueMachine, Settlement};
+use crate::names::ExchangeName;
+use crate::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
+use crate::time::Timestamp;
+use crate::work_queue::{
+    DeduplicationKeep, DeduplicationSettings, GroupSettings, KeyHash, KeySource, WorkAttributes,
+    WorkSettings,
+};
+
+const NOW: Timestamp = Timestamp(100);
+const CHANNEL: ChannelId = ChannelId(1);
+
+/// Deduplication with a window, and ordered groups.
+fn settings() -> QueueSettings {
+    let work = WorkSettings {
+        deduplication: Some(DeduplicationSettings {
+            source: KeySource::MessageId,
+            window_ms: 1_000,
+            max_keys: 1_000_000,
+            keep: DeduplicationKeep::First,
+        }),
+        groups: Some(GroupSettings {
+            source: KeySource::AppId,
+            max_unacked: Some(1),
+            max_length: None,
+        }),
+        logs_notes: true,
+        ..WorkSettings::default()
+    };
+    QueueSettings {
+        work: Some(Arc::new(work)),
+        ..QueueSettings::default()
+    }
+}
+
+/// All keys belong to one group.
+fn keyed(key: u64) -> WorkAttributes {
+    WorkAttributes {
+        key: Some(KeyHash([key, 0])),
+        group: Some(KeyHash([1, 0])),
+        ..WorkAttributes::default()
+    }
+}
+
+fn entry(id: u64) -> Entry<u64> {
+    Entry::new(EntryId(id), id, 1)
+}
+
+/// Returns whether the message has entered the queue.
+fn publish(queue: &mut QueueMachine<u64>, entry: Entry<u64>, attributes: WorkAttributes) -> bool {
+    let (id, (row, _)) = (entry.id, entry.into_run());
+    queue.enqueue_with_attributes(
+        NOW,
+        (row, &attributes),
+        (id.0, 1),
+        &mut Vec::new(),
+        &mut no_quota,
+    );
+    queue.entry(id).is_some()
+}
+
+fn take(queue: &mut QueueMachine<u64>, how: Settlement) -> Option<u64> {
+    let got = queue.get(NOW, CHANNEL, false, &mut Vec::new()).unwrap()?;
+    queue.settle(NOW, CHANNEL, &[got.delivery.entry], how, &mut Vec::new());
+    Some(got.delivery.entry.0)
+}
+
+#[test]
+fn a_persistent_message_is_no_duplicate_of_a_transient_one() {
+    let mut queue = QueueMachine::new(QueueKind::Classic, &settings(), NOW);
+    let entered = [(1, false), (2, false), (3, true), (4, true)].map(|(id, persistent)| {
+        publish(
+            &mut queue,
+            Entry {
+                persistent,
+                ..entry(id)
+            },
+            keyed(7),
+        )
+    });
+    assert_eq!(entered, [true, false, true, false]);
+}
+
+#[test]
+fn a_dead_letter_has_no_key_while_it_is_pending_or_afterwards() {
+    for dead_letter_strategy in [
+        DeadLetterStrategy::AtMostOnce,
+        DeadLetterStrategy::AtLeastOnce,
+    ] {
+        let settings = QueueSettings {
+            dead_letter_exchange: Some(ExchangeName::new("failed")),
+            dead_letter_strategy,
+            ..settings()
+        };
+        let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
+        for id in [1, 2] {
+            assert!(publish(&mut queue, entry(id), keyed(7)));
+            take(&mut queue, Settlement::Discard(DiscardCause::Reject));
+        }
+        queue.dead_letter_confirmed(&[EntryId(1), EntryId(2)], &mut Vec::new());
+        assert!(publish(&mut queue, entry(3), keyed(7)));
+    }
+}
+
+#[test]
+fn the_oldest_keys_are_forgotten_beyond_their_share_of_memory() {
+    let settings = QueueSettings {
+        memory_limit_bytes: Some(256_000),
+        ..settings()
+    };
+    let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
+    for id in 1..=5_000 {
+        publish(&mut queue, entry(id), keyed(id));
+        take(&mut queue, Settlement::Ack);
+    }
+    assert!(queue.index_bytes() <= 64_000, "{}", queue.index_bytes());
+    assert_eq!(queue.take_overflowed_keys(), 4_000);
+    queue.set_key_share(1);
+    assert!(publish(&mut queue, entry(5_001), keyed(4_999)));
+    assert!(!publish(&mut queue, entry(5_002), keyed(5_000)));
+}
+
+#[test]
+fn a_queue_is_unused_only_from_the_time_of_its_last_scheduled_message() {
+    let settings = QueueSettings {
+        expires_ms: Some(10),
+        ..QueueSettings::default()
+    };
+    let mut queue = QueueMachine::new(QueueKind::Classic, &settings, NOW);
+    let attributes = WorkAttributes {
+        due: Some(Timestamp(500)),
+        ..WorkAttributes::default()
+    };
+    publish(&mut queue, entry(1), attributes);
+    assert_eq!(queue.next_deadline(), attributes.due);
+    queue.on_deadline(Timestamp(500), &mut Vec::new());
+    assert_eq!(queue.next_deadline(), Some(Timestamp(510)));
+}
+
+#[test]
+fn a_backlog_precedes_new_groups_and_has_no_keys_also_in_a_replay() {
+    let mut leader = QueueMachine::new(QueueKind::Quorum, &QueueSettings::default(), NOW);
+    let mut replayed = QueueMachine::new(QueueKind::Quorum, &settings(), NOW);
+    for id in 1..=3 {
+        publish(&mut leader, entry(id), WorkAttributes::default());
+        replayed.restore(entry(id));
+        let attributes = WorkAttributes {
+            group: Some(KeyHash([2, 0])),
+            ..keyed(4)
+        };
+        replayed.restore_attributes(EntryId(id), &attributes, NOW);
+    }
+    leader.set_rules(NOW, &settings());
+    replayed.restore_key_decisions(&leader.take_key_decisions().unwrap());
+    for mut queue in [leader, replayed] {
+        for id in 4..=5 {
+            assert!(publish(&mut queue, entry(id), keyed(id)));
+        }
+        let order = std::iter::from_fn(|| take(&mut queue, Settlement::Ack));
+        assert_eq!(Vec::from_iter(order), [1, 2, 3, 4, 5]);
+    }
+}
