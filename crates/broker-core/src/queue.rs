@@ -70,6 +70,7 @@ mod superseded;
 mod table;
 mod token_bucket;
 mod unacked;
+mod uncommitted_acks;
 mod work;
 mod work_dispatch;
 mod work_enqueue;

@@ -346,6 +346,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             return Err(QueueError::SingleActiveConsumerGet);
         }
         self.touch(now);
+        // The client would take a queue that waits for a commit for an empty one.
+        self.stop_awaiting_acks();
         self.catch_up(now, out);
         if self.rules.is_paused || self.has_undecided() {
             return Ok(None);

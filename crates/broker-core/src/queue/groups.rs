@@ -469,6 +469,11 @@ impl Groups {
         self.max_length < u32::MAX && self.by_key.find(key.0[0], is_full).is_some()
     }
 
+    /// Returns whether this message's group has only one message in progress at a time.
+    pub(super) fn is_ordered(&self, place: TablePosition) -> bool {
+        self.max_in_progress == Some(1) && self.key_of(place).is_some_and(|key| key != BACKLOG_KEY)
+    }
+
     pub(super) fn is_any_too_long(&self) -> bool {
         self.too_long > 0
     }

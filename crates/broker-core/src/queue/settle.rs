@@ -215,6 +215,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.slots.get(slot).is_reservation {
             // An operator has moved it, and nobody has processed it.
             self.forget_key(place);
+        } else if self.slots.get(slot).consumer.is_some() {
+            self.hold_until_committed(now, id, place);
         }
         self.remove_at(place, RemovalReason::Acked, out);
         self.refresh_slot(slot);

@@ -24,6 +24,7 @@ use super::scheduled::ScheduledMessages;
 use super::superseded::SupersededDeliveries;
 use super::table::TablePosition;
 use super::token_bucket::TokenBucket;
+use super::uncommitted_acks::UncommittedAcks;
 use super::work_notes::WorkNote;
 use super::work_records::{SavedRecords, WorkRecord};
 use crate::flow::remembered_keys_max;
@@ -56,6 +57,7 @@ pub(super) struct WorkState {
     /// See `exempt_from_hold_back`.
     pub(super) exempt: Option<EntryId>,
     pub(super) superseded: SupersededDeliveries,
+    pub(super) acks: UncommittedAcks,
 }
 
 impl WorkState {
@@ -69,6 +71,7 @@ impl WorkState {
             self.bucket.as_ref().and_then(TokenBucket::awaited_at),
             sweep.map(|end| end + KEY_SWEEP_DELAY),
             self.superseded.timeout_at,
+            self.acks.timeout_at,
         ];
         moments.into_iter().flatten().min()
     }
@@ -139,6 +142,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.work_settings() == settings {
             return;
         }
+        self.stop_awaiting_acks();
         self.end_all_superseded(|_| true);
         let work = self.work.get_or_insert_default();
         let old = std::mem::replace(&mut work.settings, settings.cloned()).unwrap_or_default();
@@ -212,6 +216,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.remove_waiting_outdated(out);
         self.decide_keys(now, out);
         self.release_scheduled(now);
+        let acks_timeout_at = self.work.as_ref().and_then(|work| work.acks.timeout_at);
+        if acks_timeout_at.is_some_and(|at| at <= now) {
+            self.stop_awaiting_acks();
+        }
         self.work.take_if(|work| work.is_unused());
         let Some(work) = &mut self.work else { return };
         if let Some(keys) = &mut work.keys {

@@ -4,7 +4,9 @@
 use std::sync::Arc;
 
 use super::dispatch::no_quota;
-use super::{ChannelId, DiscardCause, Entry, EntryId, QueueMachine, Settlement};
+use super::{
+    ChannelId, Consumer, ConsumerId, DiscardCause, Entry, EntryId, QueueMachine, Settlement,
+};
 use crate::names::ExchangeName;
 use crate::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
 use crate::time::Timestamp;
@@ -164,5 +166,30 @@ fn a_backlog_precedes_new_groups_and_has_no_keys_also_in_a_replay() {
         }
         let order = std::iter::from_fn(|| take(&mut queue, Settlement::Ack));
         assert_eq!(Vec::from_iter(order), [1, 2, 3, 4, 5]);
+    }
+}
+
+#[test]
+fn a_replicated_group_continues_when_its_ack_is_committed_or_the_log_has_stalled() {
+    let (mut queue, mut out) = (
+        QueueMachine::new(QueueKind::Quorum, &settings(), NOW),
+        Vec::new(),
+    );
+    for id in 1..=3 {
+        publish(&mut queue, entry(id), keyed(id));
+    }
+    queue.hold_back(EntryId(u64::MAX));
+    let consumer = Consumer::new(ConsumerId(1), CHANNEL, "tag".into());
+    queue.add_consumer(NOW, consumer, &mut out).unwrap();
+    for id in [1, 2] {
+        queue.dispatch_one(NOW, &mut out, &mut no_quota);
+        queue.settle(NOW, CHANNEL, &[EntryId(id)], Settlement::Ack, &mut out);
+        assert!(queue.awaits_ack_commit() && queue.next_ready().is_none());
+        if id == 1 {
+            assert!(queue.on_removals_committed(NOW, [EntryId(id)].into_iter()));
+        } else {
+            queue.on_deadline(Timestamp(5_100), &mut out);
+        }
+        assert_eq!(queue.next_ready(), Some(EntryId(id + 1)));
     }
 }

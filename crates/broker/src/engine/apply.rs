@@ -73,6 +73,8 @@ struct BatchContents<'a> {
     commanded_streams: Vec<QueueId>,
     /// The purges and discards that take effect with this batch.
     removals: Vec<(QueueId, RemovalRequest, IdList<'a>)>,
+    /// The other removals of replicated queues, which ordered groups may be waiting for.
+    settled: Vec<(QueueId, IdList<'a>)>,
 }
 
 impl<'a> BatchContents<'a> {
@@ -251,7 +253,15 @@ impl Engine {
             delivery_states,
             commanded_streams,
             removals,
+            settled,
         } = contents;
+        for (queue, entries) in settled {
+            if let Some(queue) = self.context.queue(queue) {
+                self.with_queue(&queue, |deferred| {
+                    queue.on_removals_committed(&self.context, entries, deferred)
+                });
+            }
+        }
         for (queue, request, entries) in removals {
             if let Some(queue) = self.context.queue(queue)
                 && let Err(error) = self.apply_removal(&queue, &entry.payload, request, entries)
@@ -498,6 +508,7 @@ impl Engine {
             delivery_states: Vec::new(),
             commanded_streams: Vec::new(),
             removals: Vec::new(),
+            settled: Vec::new(),
         };
         let mut commands = BatchCommands::of(&entry.payload)?;
         let is_replicated = group_of(stream).is_some_and(|group| self.replicates(group));
@@ -547,6 +558,11 @@ impl Engine {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
                     contents.removals.push((QueueId(queue), request, entries));
+                }
+                BatchCommand::Remove { queue, entries, .. } if is_replicated => {
+                    self.journal_index
+                        .record(entry.at, stream, entry.index, QueueId(queue));
+                    contents.settled.push((QueueId(queue), entries));
                 }
                 BatchCommand::Remove { queue, .. } | BatchCommand::Keys { queue, .. } => {
                     self.journal_index

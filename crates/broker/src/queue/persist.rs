@@ -215,6 +215,11 @@ impl Queue {
             context.groups.log_removal(group, self.id, gone, ended);
             gone.clear();
         }
+        if state.machine.awaits_ack_commit()
+            && let Some(group) = self.driver.group()
+        {
+            context.groups.flush_group(group);
+        }
     }
 
     /// Logs the new delivery state of a message that stays in the queue. Returns the record, or

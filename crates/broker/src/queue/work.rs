@@ -13,7 +13,7 @@ use storage::{AppendixUpdate, StorageError};
 use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
-use crate::format::batch::{Blob, EntryMeta};
+use crate::format::batch::{Blob, EntryMeta, IdList};
 use crate::format::work_records;
 use crate::stats::incidents::IncidentKind;
 
@@ -155,6 +155,22 @@ impl Queue {
             Ok(())
         });
         restored.unwrap_or(Ok(()))
+    }
+
+    /// Dispatches the messages of the ordered groups that have waited for these removals.
+    pub(crate) fn on_removals_committed(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        entries: IdList<'_>,
+        deferred: &mut Deferred,
+    ) {
+        let has_released = self.with_state_unloaded(|state| {
+            let ids = entries.iter().map(EntryId);
+            state.machine.has_groups() && state.machine.on_removals_committed(clock::now(), ids)
+        });
+        if has_released == Some(true) {
+            self.with_machine(context, deferred, |_, _, _| {});
+        }
     }
 
     /// Empties the token bucket, unless this node runs the queue now and so knows its deliveries.
