@@ -43,6 +43,7 @@ mod maintenance;
 mod membership;
 mod metadata;
 mod net;
+mod only_copies;
 mod overview;
 mod partitions;
 mod paused_leader;

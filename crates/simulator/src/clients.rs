@@ -14,6 +14,7 @@ pub(crate) mod scripted;
 mod topology;
 mod worker;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,6 +163,8 @@ struct WorkloadState {
     last_id: u64,
     /// The messages that were published to [`Queue::Deduplicated`].
     deduplicated: Vec<u64>,
+    /// Those of them for which a consumer has tried to commit a next step.
+    continued: BTreeSet<u64>,
     /// The key that was last bound or unbound.
     key: u64,
     /// The address of the latest requester of [`Queue::Replies`].

@@ -39,6 +39,9 @@ use crate::resources::disk_limits::DiskHolds;
 
 pub(super) const VERSION: u8 = 1;
 
+/// The most messages in a `Call::DeduplicationKeys`.
+pub(super) const KEYS_PER_CALL_MAX: usize = 4_096;
+
 /// The content of a variant that only keeps its position. It can be neither created nor decoded.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum Retired {}
@@ -152,6 +155,8 @@ pub(crate) enum CallResponse {
     Salvage(Option<SalvageReply>),
     Replica(ReplicaResponse),
     Connections(ConnectionCounts),
+    /// The hashes of the keys of those messages that have one.
+    DeduplicationKeys(Vec<[u64; 2]>),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -226,6 +231,8 @@ pub(crate) enum Call {
     /// Asks whether a client of the receiver has this direct reply address. The response counts it as a
     /// consumer.
     HasRequester(String),
+    /// Asks for the deduplication keys of up to [`KEYS_PER_CALL_MAX`] messages.
+    DeduplicationKeys(Vec<u64>),
 }
 
 /// A message between nodes.

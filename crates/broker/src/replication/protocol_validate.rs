@@ -4,7 +4,7 @@
 use amqp::SHORT_STRING_BYTES_MAX;
 
 use super::NODES_MAX;
-use super::protocol::{Call, CallResponse, Wire};
+use super::protocol::{Call, CallResponse, KEYS_PER_CALL_MAX, Wire};
 use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
 use crate::format::ids::ENTRY_ID_MAX;
 use crate::format::message_view::MessageView;
@@ -68,6 +68,9 @@ fn is_valid_call(call: &Call) -> bool {
     match call {
         Call::AttachWithTag(attach, _) | Call::AttachNew(attach, _) => {
             are_valid_entry_ids(&attach.unacked)
+        }
+        Call::DeduplicationKeys(entries) => {
+            entries.len() <= KEYS_PER_CALL_MAX && are_valid_entry_ids(entries)
         }
         Call::CountConnections(request) => request.ticket <= TICKET_MAX,
         Call::LoggedPurge { unanswered_ms, .. } => *unanswered_ms <= Some(TIME_MS_MAX),

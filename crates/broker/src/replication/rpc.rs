@@ -406,14 +406,17 @@ impl Replication {
         loop {
             let call =
                 next_call(attempts).ok_or_else(|| CallError::Refused(unknown_outcome(queue)))?;
-            let takes_ready = matches!(
+            let needs_current_state = matches!(
                 call,
-                Call::Get { .. } | Call::Purge | Call::LoggedPurge { .. }
+                Call::Get { .. }
+                    | Call::Purge
+                    | Call::LoggedPurge { .. }
+                    | Call::DeduplicationKeys(_)
             );
             let limits = (attempts.end, Lifetime::Session);
             match self.queue_leader(queue) {
                 // Wait while the group is fenced: a message that a client holds may count as ready.
-                Leader::Local if takes_ready && self.context().is_fenced(queue.driver) => {}
+                Leader::Local if needs_current_state && self.context().is_fenced(queue.driver) => {}
                 Leader::Local => return Ok(None),
                 Leader::Remote(node)
                     if self.links.is_up(node)

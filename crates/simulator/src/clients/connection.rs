@@ -195,6 +195,8 @@ pub(super) struct Connection {
     is_route_delayed: bool,
     /// Whether its messages get delivery times.
     schedules: bool,
+    /// The `message_id` of the next publish, if that is not the message's own id.
+    pub(super) next_message_id: Option<MessageId>,
     mode: Mode,
     last_sequence: u64,
     last_publish: Duration,
@@ -262,6 +264,7 @@ impl Connection {
                         .is_some_and(|stage| stage.has(Setting::Scheduled)),
             is_route_delayed: target
                 .is_some_and(|(_, own)| own.entrance == Entrance::DelayedExchange),
+            next_message_id: None,
             mode: Mode::Plain(Vec::new()),
             last_sequence: 0,
             last_publish: now(),
@@ -327,6 +330,10 @@ impl Connection {
         self.channel().await.tx_select()
     }
 
+    pub(super) fn is_transactional(&self) -> bool {
+        matches!(self.mode, Mode::Transactions)
+    }
+
     /// Publishes by the connection's route, or with `key` to the exchange.
     pub(super) async fn publish(
         &mut self,
@@ -365,7 +372,8 @@ impl Connection {
             headers.push("x-delay", Value::I64(DELAY.as_millis() as i64));
         }
         if self.inbox.queue.is_in_pipeline() || self.inbox.queue.is_work_queue() {
-            properties = properties.message_id(message.to_string());
+            let message_id = self.next_message_id.take().unwrap_or(message);
+            properties = properties.message_id(message_id.to_string());
             headers.push(GROUP_HEADER, Value::I64((message % GROUP_COUNT) as i64));
         }
         // A reply with a copy takes another way between nodes.

@@ -7,7 +7,7 @@ use broker::{Channel, Consume};
 use broker_core::{ConsumerTag, Refusal};
 
 use super::connection::Connection;
-use super::{Role, Workload, around, replies, topology};
+use super::{Role, Workload, around, replies, topology, worker};
 use crate::environment::scheduler::now;
 use crate::history::{self, Event, MessageId, Step};
 use crate::pipeline::Hop;
@@ -30,7 +30,7 @@ pub(super) async fn consume(
     queue: Queue,
     polls: bool,
 ) -> Result<(), Refusal> {
-    if queue == Queue::Transactions {
+    if queue == Queue::Transactions || queue == Queue::Deduplicated && rand::random() {
         connection.tx_select().await?;
     }
     if queue.is_temporary() || queue.is_purged() {
@@ -152,10 +152,20 @@ async fn settle(
         _ if rand::random_bool(0.1) => Step::Requeued,
         _ => Step::Acked,
     };
-    if queue != Queue::Transactions {
+    if !connection.is_transactional() {
         return send_settlement(connection, tag, message, step)
             .await
             .map(|()| true);
+    }
+    if step == Step::Acked
+        && queue == Queue::Deduplicated
+        && !workload.is_finishing()
+        && workload
+            .state
+            .with(|state| state.deduplicated.contains(&message))
+    {
+        worker::commit_next_step(connection, workload, tag, message).await?;
+        return Ok(true);
     }
     if step != Step::Acked {
         connection.channel().await;

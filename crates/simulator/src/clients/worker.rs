@@ -9,9 +9,9 @@ use broker::{Broker, Publish};
 use broker_core::{Refusal, VhostName};
 
 use super::connection::{Connection, message_of};
-use super::publisher::body_bytes;
+use super::publisher::{body_bytes, commit_buffered};
 use super::{Workload, around, consumer};
-use crate::history::Step;
+use crate::history::{MessageId, Step};
 use crate::pipeline::Pipeline;
 use crate::queues::VHOST;
 use crate::queues::{PREFETCH, Queue};
@@ -42,6 +42,27 @@ pub(super) async fn commit_each(
             .wait_for_delivery(workload.plan.stretch(IDLE_INTERVAL))
             .await?;
     }
+    Ok(())
+}
+
+/// Acks a job of [`Queue::Deduplicated`] and publishes its next step to that queue, in one
+/// transaction. The step has a new key, or that of the job.
+pub(super) async fn commit_next_step(
+    connection: &mut Connection,
+    workload: &Workload,
+    tag: u64,
+    job: MessageId,
+) -> Result<(), Refusal> {
+    // An earlier attempt may have removed the job, and its key would then make a true duplicate.
+    let is_first = workload.state.with(|state| state.continued.insert(job));
+    connection.next_message_id = (is_first && rand::random()).then_some(job);
+    let next = workload.next_id();
+    connection.publish(next, body_bytes(workload), None).await?;
+    connection.channel().await.ack(tag, false)?;
+    connection.record(job, Step::Committing);
+    commit_buffered(connection, &[next]).await?;
+    connection.record(job, Step::Committed);
+    connection.record(job, Step::Acked);
     Ok(())
 }
 

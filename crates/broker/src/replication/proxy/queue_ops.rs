@@ -11,6 +11,7 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, EntryId};
+use broker_core::work_queue::KeyHash;
 use tokio::time::{Instant, sleep};
 
 use crate::base::limits::REMOTE_CALL_MS_MAX;
@@ -21,7 +22,7 @@ use crate::log::{COMMIT_POLL_INTERVAL, CommitStatus};
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
 use crate::replication::Replication;
-use crate::replication::protocol::{Call, CallResponse, Wire};
+use crate::replication::protocol::{Call, CallResponse, KEYS_PER_CALL_MAX, Wire};
 use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
 
 /// How long the end of a consumer waits for its queue's leader.
@@ -108,6 +109,31 @@ impl Replication {
             Ok(Some(_)) | Err(CallError::Queue(_)) => Ok(None),
             Err(CallError::Refused(refusal)) => Err(refusal),
         }
+    }
+
+    /// Returns the deduplication keys that the queue's leader has for these messages. Returns `None`
+    /// if the queue is gone, or if that leader may run release 0.3.0, which cannot be asked.
+    pub(crate) async fn deduplication_keys(
+        &self,
+        queue: &Queue,
+        entries: &[u64],
+    ) -> Result<Option<Vec<KeyHash>>, Refusal> {
+        if !self.has_epochs() {
+            return Ok(None);
+        }
+        let mut keys = Vec::new();
+        for part in entries.chunks(KEYS_PER_CALL_MAX) {
+            let call = Call::DeduplicationKeys(part.to_vec());
+            match self.call_leader(queue, call).await {
+                Ok(None) => keys.extend(queue.deduplication_keys(part)),
+                Ok(Some((_, CallResponse::DeduplicationKeys(found)))) => {
+                    keys.extend(found.into_iter().map(KeyHash));
+                }
+                Ok(Some(_)) | Err(CallError::Queue(_)) => return Ok(None),
+                Err(CallError::Refused(refusal)) => return Err(refusal),
+            }
+        }
+        Ok(Some(keys))
     }
 
     /// Tells the queue's leader that a client has declared it. Returns its counts, or `None` if it

@@ -111,7 +111,7 @@ impl Replication {
             | Call::Replica(..)
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
-            Call::Get { .. }
+            Call::Get { .. } | Call::DeduplicationKeys(_)
                 if self.context().is_fenced(queue.driver) || self.context().is_starting() =>
             {
                 CallResponse::Error(WireError::Unavailable)
@@ -120,6 +120,10 @@ impl Replication {
                 channel_id: channel,
                 no_ack,
             } => self.serve_get(from, &queue, channel, no_ack),
+            Call::DeduplicationKeys(entries) => {
+                let keys = queue.deduplication_keys(&entries);
+                CallResponse::DeduplicationKeys(keys.into_iter().map(|key| key.0).collect())
+            }
             Call::AttachWithTag(attach, tag) => {
                 self.serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
             }

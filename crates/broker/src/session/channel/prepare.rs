@@ -152,7 +152,7 @@ pub(super) struct PreparedPublish {
     pub(super) headers: BrokerHeaders,
     /// Whether it has a delivery time, and the cluster obeys that.
     has_delivery_time: bool,
-    /// Whether an operator is moving it from another queue.
+    /// Whether it takes the place of a message that is removed afterwards, and so is no duplicate.
     pub(super) is_moved: bool,
     /// Whether metadata changes that the node has missed might route it differently.
     pub(super) route_may_be_stale: bool,
@@ -170,17 +170,21 @@ pub(super) struct PreparedPublish {
 impl PreparedPublish {
     /// Removes the queues that have been deleted since it was routed.
     pub(super) fn remove_deleted_queues(&mut self, node: &Node) {
-        let is_live = |queue: &&Arc<Queue>| node.context().queue(queue.id).is_some();
-        if self.route.queues().all(|queue| is_live(&queue)) {
+        self.retain_queues(|queue| node.context().queue(queue.id).is_some());
+    }
+
+    /// Removes the queues from its route that `is_kept` does not select.
+    pub(super) fn retain_queues(&mut self, is_kept: impl Fn(&Queue) -> bool) {
+        if self.route.queues().all(|queue| is_kept(queue)) {
             return;
         }
-        let live = Route::of(self.route.queues().filter(is_live).cloned());
-        let live = live
+        let kept = Route::of(self.route.queues().filter(|queue| is_kept(queue)).cloned());
+        let kept = kept
             .with_delays_of(&self.route)
             .with_replies_of(&self.route);
         self.route = Arc::new(match self.route.exchange() {
-            Some(exchange) => live.with_exchange(exchange.clone()),
-            None => live,
+            Some(exchange) => kept.with_exchange(exchange.clone()),
+            None => kept,
         });
     }
 

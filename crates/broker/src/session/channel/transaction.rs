@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_core::Refusal;
-use broker_core::channel::{TransactionParts, Unsettled};
+use broker_core::channel::TransactionParts;
 use broker_core::metadata::QueueId;
-use broker_core::queue::Settlement;
-use rustc_hash::FxHashMap;
 
 use super::Channel;
 use super::commit_wait::WaitingCommit;
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
+use super::successors::SettledKeys;
 use super::transaction_buffer::{TransactionBuffer, UncommittedBytes};
 use crate::base::limits::WAITING_COMMITS_MAX;
 use crate::client::outbox::Outgoing;
@@ -207,9 +206,16 @@ impl Channel {
     async fn execute_commit(&mut self, commit: Commit) -> Result<bool, Refusal> {
         let TransactionParts {
             publishes,
-            mut settlements,
+            settlements,
         } = commit.parts;
-        self.ack_originals_first(&publishes, &mut settlements).await;
+        let mut settled_keys = SettledKeys::new(
+            &self.node,
+            publishes.iter().map(UncommittedPublish::route),
+            &settlements,
+        );
+        if !settled_keys.is_empty() {
+            Box::pin(settled_keys.fetch(&self.node)).await?;
+        }
         let receipt = Arc::new(CommitReceipt::default());
         if let Some(mut store) = commit.contents {
             // A transaction can be larger than the limit of the write backlog, and the journal
@@ -217,7 +223,7 @@ impl Channel {
             let (step_bytes, mut part_bytes) = (self.node.context().write_backlog.step_bytes(), 0);
             for held in publishes {
                 part_bytes += held.body_bytes;
-                self.commit_publish(held, &mut store, &receipt)?;
+                self.commit_publish(held, &mut store, &mut settled_keys, &receipt)?;
                 let backlog = &self.node.context().write_backlog;
                 if part_bytes >= step_bytes || self.state.connection.write_holds.must_wait(backlog)
                 {
@@ -265,41 +271,6 @@ impl Channel {
         Ok(true)
     }
 
-    /// Applies the acks for queues with deduplication that the commit also publishes to. Otherwise a
-    /// message that replaces an acked one would be dropped as its duplicate.
-    async fn ack_originals_first(
-        &mut self,
-        publishes: &[UncommittedPublish],
-        settlements: &mut [(Settlement, Vec<Unsettled<QueueId>>)],
-    ) {
-        let mut is_early = FxHashMap::<QueueId, bool>::default();
-        let engine = &self.node.engine;
-        let mut check = |id: QueueId| {
-            *is_early.entry(id).or_insert_with(|| {
-                let mut targets = publishes.iter().flat_map(|held| held.route().queues());
-                let work = targets
-                    .find(|queue| queue.id == id)
-                    .and_then(|queue| engine.settings_of(queue).work.clone());
-                work.is_some_and(|work| work.deduplication.is_some())
-            })
-        };
-        let mut early = Vec::new();
-        for (_, items) in settlements
-            .iter_mut()
-            .filter(|(how, _)| *how == Settlement::Ack)
-        {
-            early.extend(items.extract_if(.., |item| check(item.queue)));
-        }
-        if !early.is_empty() {
-            self.settles.extend(
-                early
-                    .iter()
-                    .map(|item| (item.queue, item.entry, Settlement::Ack)),
-            );
-            self.flush_and_wait().await;
-        }
-    }
-
     /// Waits until the next part of a large commit fits into the write backlog and into memory.
     async fn wait_for_next_part(&mut self) {
         let backlog = &self.node.context().write_backlog;
@@ -313,6 +284,7 @@ impl Channel {
         &mut self,
         mut held: UncommittedPublish,
         store: &mut TransactionBuffer,
+        settled_keys: &mut SettledKeys,
         receipt: &Arc<CommitReceipt>,
     ) -> Result<(), Refusal> {
         held.prepared.remove_deleted_queues(&self.node);
@@ -327,6 +299,11 @@ impl Channel {
             body,
         };
         let prepared = &held.prepared;
+        let exempt = settled_keys.take_matches(&publish, &prepared.route);
+        if !exempt.is_empty() {
+            self.send_successor(&publish, prepared, &exempt, receipt);
+            return Ok(());
+        }
         let Some(group) = prepared.batch_group(&self.node, body.len()) else {
             self.send(&publish, prepared, Some(receipt));
             return Ok(());
