@@ -1,6 +1,7 @@
 //! Deduplication never drops a message whose original is removed in exchange for it.
 
 use integration_tests::{BrokerProcess, Channel, Method, Properties, Publication, QueueSpec};
+use serde_json::json;
 
 use crate::local_cluster::{TestCluster, others};
 
@@ -64,4 +65,19 @@ fn a_commit_exempts_one_publish_with_the_key_that_it_acks_on_any_node() {
             "{queue} on {node}"
         );
     }
+}
+
+#[test]
+fn the_shovel_of_a_migration_moves_all_messages_with_one_key() {
+    let broker = BrokerProcess::start();
+    let channel = broker.channel();
+    channel.declare(&QueueSpec::quorum("in"));
+    channel.declare(&deduplicating(QueueSpec::quorum("out")));
+    for text in ["a", "b", "c"] {
+        channel.publish(&keyed("in", "k", text));
+    }
+    broker
+        .http()
+        .add_shovel("s", &json!({"dest-keep-route": true}));
+    channel.expect_ready("out", 3);
 }

@@ -141,6 +141,31 @@ pub struct MoveReport {
     pub samples: Vec<MoveSample>,
 }
 
+/// The response to one batch of a move or a redrive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "MoveReport"))]
+#[non_exhaustive]
+pub struct MoveOutcome {
+    /// The counts.
+    #[serde(flatten)]
+    pub report: MoveReport,
+    /// Why messages stay in the source queue: up to ten different reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<String>,
+}
+
+impl MoveOutcome {
+    const REASONS_MAX: usize = 10;
+
+    /// Adds a reason, unless it is listed or the list is full.
+    pub fn add_reason(&mut self, reason: &str) {
+        if self.reasons.len() < Self::REASONS_MAX && self.reasons.iter().all(|own| own != reason) {
+            self.reasons.push(reason.to_owned());
+        }
+    }
+}
+
 /// A message that would be moved.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

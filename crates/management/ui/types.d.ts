@@ -355,6 +355,7 @@ export interface MoveReport {
   last_entry?: number;
   newest_entry?: number;
   more: boolean;
+  reasons?: string[];
   samples: { to_exchange: string; to_routing_key: string }[];
 }
 

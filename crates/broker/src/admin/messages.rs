@@ -85,6 +85,13 @@ impl QueuedMessage {
         let loaded = self.loaded.as_ref()?;
         Some(f(loaded.blob()?.view(loaded.owner())))
     }
+
+    /// Returns whether the content is loaded, and its `x-death` header is the broker's and not a
+    /// publisher's.
+    pub fn is_dead_letter(&self) -> bool {
+        let blob = self.loaded.as_ref().and_then(LoadedBlob::blob);
+        blob.is_some_and(|blob| blob.dead_lettered)
+    }
 }
 
 impl Broker {

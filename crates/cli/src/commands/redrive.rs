@@ -5,7 +5,7 @@
 //! destination has confirmed it.
 
 use clap::Args;
-use management_api::{MessageSelector, MoveBatch, MoveReport, MoveTarget, api_path};
+use management_api::{MessageSelector, MoveBatch, MoveOutcome, MoveReport, MoveTarget, api_path};
 use serde_json::json;
 
 use crate::arguments::key_value;
@@ -152,22 +152,26 @@ fn move_messages(
         dry_run: selection.dry_run,
         ..MoveBatch::default()
     };
-    let mut sum = MoveReport::default();
+    let mut sum = MoveOutcome::default();
     loop {
-        request.after = sum.last_entry;
+        request.after = sum.report.last_entry;
         request.limit = selection
             .limit
-            .map(|limit| limit.saturating_sub(sum.matched));
+            .map(|limit| limit.saturating_sub(sum.report.matched));
         if request.limit == Some(0) {
             break;
         }
         let response = client.post(&path, &json!(request)).map_err(failed)?;
-        let part: MoveReport = serde_json::from_value(response)?;
+        let outcome: MoveOutcome = serde_json::from_value(response)?;
+        for reason in &outcome.reasons {
+            sum.add_reason(reason);
+        }
+        let part = outcome.report;
         bar.inc(part.examined);
         // A message that is dead-lettered again must not be moved again.
         request.until = request.until.or(part.newest_entry);
         let more = part.more;
-        add(&mut sum, part);
+        add(&mut sum.report, part);
         if !more {
             break;
         }
@@ -186,8 +190,9 @@ fn add(sum: &mut MoveReport, part: MoveReport) {
     sum.samples.extend(part.samples);
 }
 
-fn show(context: &CommandContext, report: &MoveReport) -> Result<()> {
-    context.print_result(&json!(report), || text(report))?;
+fn show(context: &CommandContext, outcome: &MoveOutcome) -> Result<()> {
+    let report = &outcome.report;
+    context.print_result(&json!(outcome), || text(report))?;
     if report.refused > 0 {
         return Err(Failure::new(
             EX_DATAERR,
@@ -196,11 +201,14 @@ fn show(context: &CommandContext, report: &MoveReport) -> Result<()> {
                 count_of(report.refused, "messages")
             ),
         )
-        .why("the destination was unroutable or rejected the publish")
+        .why_each(outcome.reasons.clone())
         .next_step(
             "inspect the source with sluicectl peek QUEUE and the destination with sluicectl \
              route",
         ));
+    }
+    for reason in &outcome.reasons {
+        context.print_status(reason);
     }
     Ok(())
 }

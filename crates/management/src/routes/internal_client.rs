@@ -31,10 +31,14 @@ pub(crate) struct InternalClient {
     published: u64,
 }
 
-/// A copy of a message, with the destination to publish it to.
+/// An exchange and a routing key.
+pub(crate) type Address = (String, Vec<u8>);
+
+/// A copy of a stored message, with the destination to move it to.
 pub(crate) struct MessageCopy {
-    pub(crate) exchange: String,
-    pub(crate) routing_key: Vec<u8>,
+    pub(crate) to: Address,
+    /// What its consumers see as its exchange and routing key.
+    pub(crate) shown: Address,
     pub(crate) properties: Vec<u8>,
     pub(crate) body: Vec<u8>,
 }
@@ -42,6 +46,7 @@ pub(crate) struct MessageCopy {
 /// A move whose parts have been published and await their confirms.
 struct PendingMove<'a> {
     planned: PlannedMove<'a>,
+    to: &'a Address,
     /// The publish sequence number of each part; `None` for a part that was returned or refused
     /// immediately.
     tags: Vec<Option<u64>>,
@@ -180,8 +185,8 @@ impl InternalClient {
     }
 
     /// Publishes copies of messages that the channel holds in `queue`, each given with its entry
-    /// number, and waits until each is acked or nacked. Returns for each message whether all its
-    /// target queues accepted it.
+    /// number, and waits until each is acked or nacked. Returns for each message why it must
+    /// stay, unless all its target queues accepted it.
     ///
     /// # Errors
     /// The confirms time out.
@@ -189,36 +194,39 @@ impl InternalClient {
         &mut self,
         queue: QueueId,
         copies: &[(u64, &MessageCopy)],
-    ) -> Result<Vec<bool>> {
+    ) -> Result<Vec<Result<(), String>>> {
+        // The caller cannot change a message, whose `user_id` was checked when it was published.
+        self.channel.trust_user_ids();
         let mut moves = Vec::with_capacity(copies.len());
         for (entry, copy) in copies {
-            let publish = mandatory_publish(
-                &copy.exchange,
-                &copy.routing_key,
-                &copy.properties,
-                &copy.body,
-            );
+            let (exchange, key) = &copy.to;
+            let publish = mandatory_publish(exchange, key, &copy.properties, &copy.body);
             self.channel.fetch_publish_permissions(publish).await;
-            moves.push(self.begin_move(queue, *entry, publish));
+            moves.push(self.begin_move(queue, *entry, copy));
         }
         self.channel.end_turn();
         let in_time = self.wait_for_confirms().await;
         let mut moved = Vec::with_capacity(moves.len());
         for begun in moves {
-            moved.push(begun.is_some_and(|begun| self.end_move(begun, in_time.is_ok())));
+            moved.push(begun.and_then(|begun| self.end_move(begun, in_time.is_ok())));
         }
         in_time.map(|()| moved)
     }
 
-    /// Publishes the parts of one move. Returns `None` if the publish is refused. The message then
-    /// stays in its queue, like an unroutable one.
+    /// Publishes the parts of one move, or returns why it is refused.
     fn begin_move<'a>(
         &mut self,
         queue: QueueId,
         entry: u64,
-        publish: Publish<'a>,
-    ) -> Option<PendingMove<'a>> {
-        let planned = self.channel.plan_move(queue, entry, publish).ok()??;
+        copy: &'a MessageCopy,
+    ) -> Result<PendingMove<'a>, String> {
+        let (to, (exchange, key)) = (&copy.to, &copy.shown);
+        let publish = mandatory_publish(exchange, key, &copy.properties, &copy.body);
+        let planned = self
+            .channel
+            .plan_move(queue, entry, (to.0.as_str(), to.1.as_slice()), publish)
+            .map_err(|refusal| refusal.to_string())?
+            .ok_or("the source queue has been deleted")?;
         let mut tags = Vec::with_capacity(planned.parts());
         for part in 0..planned.parts() {
             let begun = self.start_publish(|channel| {
@@ -230,23 +238,33 @@ impl InternalClient {
                 Ok((_, true)) | Err(_) => None,
             });
         }
-        Some(PendingMove { planned, tags })
+        Ok(PendingMove { planned, to, tags })
     }
 
-    /// Returns whether the message can be removed from its queue. If not, records which targets
+    /// Succeeds if the message can be removed from its queue. If not, records which targets
     /// already have it, so that a repeated move skips them.
-    fn end_move(&self, begun: PendingMove<'_>, is_in_time: bool) -> bool {
-        let PendingMove { planned, tags } = begun;
+    fn end_move(&self, begun: PendingMove<'_>, is_in_time: bool) -> Result<(), String> {
+        let PendingMove { planned, to, tags } = begun;
         let confirmed: Vec<usize> = {
             let state = self.confirms.state.lock();
             let is_acked = |part: &usize| tags[*part].is_some_and(|tag| state.is_acked(tag));
             (0..tags.len()).filter(is_acked).collect()
         };
-        let is_moved = is_in_time && confirmed.len() == tags.len();
-        if !is_moved {
-            self.channel.record_confirmed_parts(planned, &confirmed);
+        let refused = (0..tags.len()).find(|part| confirmed.binary_search(part).is_err());
+        if is_in_time && refused.is_none() {
+            return Ok(());
         }
-        is_moved
+        let target = refused.and_then(|part| planned.target_of(part));
+        self.channel.record_confirmed_parts(planned, &confirmed);
+        let (exchange, key) = (&to.0, String::from_utf8_lossy(&to.1));
+        Err(match target {
+            Some(queue) => format!(
+                "queue '{queue}' did not accept the message, because it is at a limit or has no \
+                 reachable leader; `sluicectl queue why` shows its state"
+            ),
+            None if exchange.is_empty() => format!("queue '{key}' does not exist"),
+            None => format!("exchange '{exchange}' routes the key '{key}' to no queue"),
+        })
     }
 
     /// Runs one publish. Returns its sequence number, and whether it was returned immediately.

@@ -10,11 +10,12 @@ import { openDialog } from './dialog.js';
 import { button, counted, note } from './layout.js';
 
 /**
- * @typedef {Pick<MoveReport, 'examined' | 'matched' | 'moved' | 'refused' | 'samples'>} Totals
+ * @typedef {Pick<MoveReport, 'examined' | 'matched' | 'moved' | 'refused' | 'samples'> & {reasons: string[]}} Totals
  */
 
 const DRY_RUN = 'Dry run';
 const SAMPLES_MAX = 5;
+const REASONS_MAX = 10;
 
 /** @type {Field[]} */
 const TARGET_FIELDS = [
@@ -37,7 +38,7 @@ const BOUND_FIELDS = [
  */
 async function* batches(address, { limit, ...request }) {
   /** @type {Totals} */
-  const totals = { examined: 0, matched: 0, moved: 0, refused: 0, samples: [] };
+  const totals = { examined: 0, matched: 0, moved: 0, refused: 0, samples: [], reasons: [] };
   /** @type {MoveReport} */
   let report;
   /** @type {number | undefined} */
@@ -59,6 +60,7 @@ async function* batches(address, { limit, ...request }) {
       totals[key] += report[key];
     }
     totals.samples = [...totals.samples, ...report.samples].slice(0, SAMPLES_MAX);
+    totals.reasons = [...new Set([...totals.reasons, ...(report.reasons ?? [])])].slice(0, REASONS_MAX);
     yield totals;
   } while (report.more && totals.matched < (limit ?? Infinity));
 }
@@ -68,7 +70,7 @@ async function* batches(address, { limit, ...request }) {
  * @param {boolean} isDryRun
  * @returns {Content[]}
  */
-function outcome({ examined, matched, moved, refused: left, samples }, isDryRun) {
+function outcome({ examined, matched, moved, refused: left, samples, reasons }, isDryRun) {
   /** @type {Column<MoveReport['samples'][number]>[]} */
   const columns = [
     { title: 'Entry ID', field: 'entry' },
@@ -78,7 +80,8 @@ function outcome({ examined, matched, moved, refused: left, samples }, isDryRun)
   const done = isDryRun ? `${counted(matched, 'message')} would be moved` : `${counted(moved, 'message')} moved`;
   return [
     element('p', {}, element('strong', {}, done), `, of ${count(examined)} examined.`),
-    left > 0 && element('p', { class: 'refusal' }, `${counted(left, 'message')} stayed here, because no queue accepted them.`),
+    left > 0 && element('p', { class: 'refusal' }, `${counted(left, 'message')} stayed here.`),
+    ...reasons.map((reason) => note(reason)),
     isDryRun && samples.length > 0 && table(matched > samples.length ? 'The first of them' : 'Destinations', columns, samples),
   ];
 }

@@ -150,7 +150,12 @@ pub(super) async fn move_ready(
             properties,
             body,
         };
-        let Some(planned) = connection.channel().await.plan_move(id, entry, publish)? else {
+        let to = (publish.exchange, publish.routing_key);
+        let Some(planned) = connection
+            .channel()
+            .await
+            .plan_move(id, entry, to, publish)?
+        else {
             break;
         };
         let mut confirmed = Vec::new();

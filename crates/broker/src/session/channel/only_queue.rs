@@ -1,7 +1,8 @@
-//! Publishes that enter one given queue, and keep the exchange and routing key that they name.
+//! Publishes that move a message: for `move`, `redrive`, and a link that moves a queue.
 //!
-//! A link that moves a queue uses this. Its messages have been routed already, and dead-lettering
-//! and consumers depend on their original route and on their `x-death` history.
+//! Such a message has been routed and accepted before, and its original is removed afterwards. So it
+//! goes only where the mover sends it, whatever its `CC` header says, and is never a duplicate. It keeps
+//! the exchange and routing key that it names, on which groups, dead-lettering and consumers depend.
 
 use amqp::{Properties, PropertiesBuilder, SHORT_STRING_BYTES_MAX};
 use broker_core::router::has_carbon_copies;
@@ -21,11 +22,25 @@ impl Channel {
         self.publish_cache = None;
     }
 
-    /// Validates a publish as one that addresses `queue` by name, and returns that route.
+    /// Validates a link's publish as a move into `queue`. The message keeps its `x-death` history.
     #[cold]
     pub(super) fn prepare_for_queue(
         &mut self,
         queue: &QueueName,
+        publish: &Publish<'_>,
+        is_cut_off: bool,
+    ) -> Result<PreparedPublish, Refusal> {
+        let by_name = ("", queue.as_str().as_bytes());
+        let mut prepared = self.prepare_move(by_name, publish, is_cut_off)?;
+        let properties = Properties::trusted(publish.properties);
+        prepared.has_trusted_history = dead_letter::history_bytes(properties) > 0;
+        Ok(prepared)
+    }
+
+    /// Validates and routes a moved message by this exchange and routing key, instead of its own.
+    pub(super) fn prepare_move(
+        &mut self,
+        (exchange, routing_key): (&str, &[u8]),
         publish: &Publish<'_>,
         is_cut_off: bool,
     ) -> Result<PreparedPublish, Refusal> {
@@ -35,23 +50,30 @@ impl Channel {
             });
         }
         let properties = Properties::trusted(publish.properties);
-        let without_copies = has_carbon_copies(properties).then(|| {
-            PropertiesBuilder::from(properties)
-                .without_headers()
-                .build()
-        });
-        let by_name = Publish {
-            exchange: "",
-            routing_key: queue.as_str().as_bytes(),
+        let without_copies = has_carbon_copies(properties).then(|| without_copy_keys(properties));
+        let addressed = Publish {
+            exchange,
+            routing_key,
             properties: without_copies.as_deref().unwrap_or(publish.properties),
             ..*publish
         };
-        let mut prepared = self.prepare_routed(&by_name, is_cut_off)?;
+        let mut prepared = self.prepare_routed(&addressed, is_cut_off)?;
         if without_copies.is_some() {
             let has_bcc = properties.header(BCC_HEADER).is_some();
             prepared.properties = has_bcc.then(|| without_bcc(properties)).flatten();
         }
-        prepared.has_trusted_history = dead_letter::history_bytes(properties) > 0;
+        prepared.is_moved = true;
         Ok(prepared)
     }
+}
+
+/// Returns the properties without `CC` and `BCC`. The other headers can route or schedule a message.
+fn without_copy_keys(properties: Properties<'_>) -> Vec<u8> {
+    let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
+        headers.remove("CC");
+        headers.remove(BCC_HEADER);
+    });
+    edited
+        .unwrap_or_else(|_| PropertiesBuilder::from(properties).without_headers())
+        .build()
 }

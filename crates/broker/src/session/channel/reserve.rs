@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use broker_core::Refusal;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, ReturnCause, Settlement};
+use broker_core::{QueueName, Refusal};
 
 use super::Channel;
 use super::disk_neutral::MoveSource;
@@ -32,6 +32,12 @@ impl PlannedMove<'_> {
     /// Returns the number of publishes needed, which is 0 if all targets already have the message.
     pub fn parts(&self) -> usize {
         self.parts.len()
+    }
+
+    /// Returns the name of a target of this part, or `None` if it has none.
+    pub fn target_of(&self, part: usize) -> Option<QueueName> {
+        let (target, _) = self.parts.get(part)?.route.queues_and_stores().next()?;
+        Some(target.name.clone())
     }
 }
 
@@ -102,8 +108,8 @@ impl Channel {
         Ok(removed)
     }
 
-    /// Validates and routes the move of a reserved message. Returns `None` if its queue has been
-    /// deleted.
+    /// Validates and routes the move of a reserved message by the exchange and routing key in `to`.
+    /// The message arrives with those in `publish`. Returns `None` if its queue has been deleted.
     ///
     /// # Errors
     /// The same as for [`Channel::publish`].
@@ -111,6 +117,7 @@ impl Channel {
         &mut self,
         queue: QueueId,
         entry: u64,
+        to: (&str, &[u8]),
         publish: Publish<'a>,
     ) -> Result<Option<PlannedMove<'a>>, Refusal> {
         if publish.immediate {
@@ -120,13 +127,12 @@ impl Channel {
             return Ok(None);
         };
         let entry = EntryId(entry);
-        let destination = RepublishDestination::chosen(publish.exchange, publish.routing_key);
+        let destination = RepublishDestination::chosen(to.0, to.1);
         let Some(mut progress) = source.progress_of(entry, destination) else {
             return Ok(None);
         };
         let is_cut_off = self.node.is_cut_off();
-        let mut prepared = self.prepare(&publish, is_cut_off)?;
-        prepared.is_moved = true;
+        let mut prepared = self.prepare_move(to, &publish, is_cut_off)?;
         let moved_from = MoveSource {
             queue,
             adds_properties: false,

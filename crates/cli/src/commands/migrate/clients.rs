@@ -12,7 +12,7 @@ use crate::untyped::string;
 
 use super::brokers::Brokers;
 use super::names::{CONSUMER_TAG, UPSTREAM};
-use super::queues::{Exclusion, Queues};
+use super::queues::{DELAYED, Exclusion, Queues};
 
 /// A connection to the source that is not a link of the migration.
 #[derive(Debug, Serialize)]
@@ -90,6 +90,12 @@ fn without_links(connections: &[Value], consumers: &[Value], link_user: &str) ->
 pub(super) fn stranded_messages(brokers: &Brokers, queues: &Queues) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for ((vhost, name), queue) in queues {
+        if queue.excluded.is_none() && queue.delayed > 0 {
+            let messages = count_of(queue.delayed, "delayed messages");
+            found.push(format!(
+                "queue '{name}' in vhost '{vhost}' has {messages}: {DELAYED}"
+            ));
+        }
         let reason = match queue.excluded {
             None | Some(Exclusion::Stream | Exclusion::Exclusive) => continue,
             Some(exclusion) => exclusion.explanation(),

@@ -4,7 +4,7 @@
 //! queue therefore gets at least one *pass*: a shovel that asks for the queue's length over AMQP,
 //! moves so many messages, and is deleted once its counts have been read. Further passes follow
 //! while the queue does not look empty. The source is empty once every queue has looked empty for
-//! longer than a count can be old.
+//! longer than a count can be old. Delayed messages do not count, because no shovel gets them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -126,7 +126,7 @@ impl Drain {
             let shovel_id = (id.0.clone(), names::shovel(&id.1));
             if let Some(shovel) = shovels.get(&shovel_id) {
                 let busy_at = self.running.entry(id.clone()).or_insert(now);
-                if shovel.state != Shovel::RUNNING || !queue.is_empty() {
+                if shovel.state != Shovel::RUNNING || !queue.is_drained() {
                     *busy_at = now;
                 }
                 let is_finished = shovel.remaining == Some(Remaining::Count(0));
@@ -139,12 +139,12 @@ impl Drain {
                 self.passed.insert(id.clone(), now);
             }
             let passed_at = self.passed.get(id).copied();
-            if passed_at.is_some() && queue.is_empty() {
+            if passed_at.is_some() && queue.is_drained() {
                 continue;
             }
             is_empty = false;
             if passed_at.is_none_or(|at| now - at >= PASS_INTERVAL) && !federated.contains(id) {
-                due.push((passed_at, queue.is_empty(), id));
+                due.push((passed_at, queue.is_drained(), id));
             }
         }
         // First passes come first, and among them the queues that have messages.
@@ -243,6 +243,19 @@ mod tests {
         assert_eq!(run.at(0, Some(5), Some("running")), "wait");
         assert_eq!(run.at(9, Some(0), Some("running")), "wait");
         assert_eq!(run.at(10, Some(0), Some("running")), "stop");
+    }
+
+    #[test]
+    fn delayed_messages_do_not_keep_the_drain_from_ending() {
+        for (ready, is_done) in [(1, false), (0, true)] {
+            let counts =
+                json!({"messages": 10, "messages_ready": ready, "messages_unacknowledged": 0});
+            let source = Queues::from([(id("q"), Queue::from_json(&counts))]);
+            let (mut drain, now) = (Drain::new(Duration::ZERO), Instant::now());
+            drain.started(id("q"), now);
+            let decision = drain.decide(&source, &Shovels::new(), &BTreeSet::new(), now);
+            assert_eq!(decision.is_done, is_done);
+        }
     }
 
     #[test]

@@ -74,7 +74,9 @@ impl Finish {
         }
         links::remove(brokers)?;
 
-        let emptied = queues::moved(&queues).count();
+        let emptied = queues::moved(&queues)
+            .filter(|(_, queue)| queue.is_empty())
+            .count();
         let rows = moved.rows(&queues);
         let result = json!({"queues_emptied": emptied, "queues": rows, "remaining": remaining});
         brokers.context.print_result(&result, || {
@@ -220,7 +222,7 @@ impl Round {
                 queue.messages,
             ) {
                 (Some(reason), _) => format!("its shovel reports: {reason}"),
-                (None, Some(0)) => return None,
+                (None, _) if queue.is_drained() => return None,
                 (None, Some(count)) => format!(
                     "{} left, {} unacknowledged",
                     count_of(count, "messages"),

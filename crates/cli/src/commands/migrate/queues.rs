@@ -12,6 +12,10 @@ use crate::untyped::{items, string};
 
 use super::brokers::Brokers;
 
+/// Explains [`Queue::delayed`].
+pub(super) const DELAYED: &str = "scheduled messages and delayed retries can be moved only once \
+                                  they are due, and pending dead letters once their target accepts them";
+
 /// A virtual host and a queue name.
 pub(super) type QueueId = (String, String);
 
@@ -30,6 +34,9 @@ pub(super) struct Queue {
     /// All its messages, or `None` if the broker does not know.
     pub(super) messages: Option<u64>,
     pub(super) unacknowledged: Option<u64>,
+    /// The messages that no consumer can get yet: scheduled ones, delayed retries and pending dead
+    /// letters.
+    pub(super) delayed: u64,
     pub(super) consumers: Option<u64>,
     /// Why its messages cannot be moved.
     pub(super) excluded: Option<Exclusion>,
@@ -117,6 +124,13 @@ impl Queue {
         };
         let count = |field: &str| queue_counts::known(json, field);
         let policy = json["policy"].as_str().filter(|name| !name.is_empty());
+        // The list has only these three counts.
+        let delayed = match ["messages", "messages_ready", "messages_unacknowledged"].map(count) {
+            [Some(all), Some(ready), Some(unacked)] => {
+                all.saturating_sub(ready).saturating_sub(unacked)
+            }
+            _ => 0,
+        };
         Self {
             kind: kind.to_owned(),
             is_durable: json["durable"] == true,
@@ -125,6 +139,7 @@ impl Queue {
             policy: policy.map(str::to_owned),
             messages: count("messages"),
             unacknowledged: count("messages_unacknowledged"),
+            delayed,
             consumers: count("consumers"),
             excluded,
         }
@@ -132,6 +147,11 @@ impl Queue {
 
     pub(super) fn is_empty(&self) -> bool {
         self.messages == Some(0)
+    }
+
+    /// Returns whether it has no message that a link could take now.
+    pub(super) fn is_drained(&self) -> bool {
+        self.messages == Some(self.delayed)
     }
 }
 

@@ -122,6 +122,9 @@ impl Status {
         context.print_status(match (is_started, can_finish) {
             (false, _) => "no migration is in progress; `migrate start` begins one",
             (true, true) => "next: `migrate finish` moves the rest",
+            (true, false) if clients.is_empty() => {
+                "next: resolve the messages named above, then run `migrate finish`"
+            }
             (true, false) => "next: move the remaining clients, then run `migrate finish`",
         });
         Ok(())

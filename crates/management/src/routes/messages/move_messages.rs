@@ -17,7 +17,7 @@ use broker_core::audit::Action;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::permission::Operation;
 use broker_core::{QueueName, VhostName};
-use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget};
+use management_api::{MoveBatch, MoveOutcome, MoveSample, MoveTarget};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ use crate::http::list::ListQuery;
 use crate::http::methods::post;
 use crate::http::path_params::Path;
 use crate::routes::RouteTable;
-use crate::routes::internal_client::{InternalClient, MessageCopy};
+use crate::routes::internal_client::{Address, InternalClient, MessageCopy};
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
@@ -44,14 +44,14 @@ pub(super) fn paths() -> RouteTable {
             post(move_messages)
                 .without_general_record()
                 .accepts::<MoveBatch>()
-                .returns::<MoveReport>(),
+                .returns::<MoveOutcome>(),
         )
         .route(
             "/queues/{vhost}/{queue}/redrive",
             post(redrive)
                 .without_general_record()
                 .accepts::<MoveBatch>()
-                .returns::<MoveReport>(),
+                .returns::<MoveOutcome>(),
         )
 }
 
@@ -61,6 +61,8 @@ const BATCH_BYTES: usize = 4 << 20;
 const BATCH_COPIES: usize = 3;
 /// The maximum number of sample messages in a dry run's report.
 const SAMPLES_MAX: usize = 20;
+const IN_PROGRESS: &str = "messages that are unacknowledged, wait for a delayed retry or are being \
+                           dead-lettered are not moved";
 
 async fn move_messages(
     caller: Caller,
@@ -111,7 +113,7 @@ pub(super) async fn run_move(
     record: Arc<QueueRecord>,
     api: Api,
     request: MoveBatch,
-) -> Result<Json<MoveReport>> {
+) -> Result<Json<MoveOutcome>> {
     let vhost = record.vhost.clone();
     check_target(&api, &caller, &vhost, request.to.as_ref()).await?;
     let part = MoveJob {
@@ -119,6 +121,7 @@ pub(super) async fn run_move(
         vhost,
         record,
         request,
+        is_by_administrator: caller.is_administrator(),
     };
     // Run in a separate task: held messages must be settled even if the client disconnects.
     let scope = AuditScope::new(AuditScope::current_actor());
@@ -162,6 +165,7 @@ struct MoveJob {
     vhost: VhostName,
     record: Arc<QueueRecord>,
     request: MoveBatch,
+    is_by_administrator: bool,
 }
 
 /// A message that matched the filter, with the copy to publish.
@@ -173,7 +177,7 @@ struct SelectedMessage {
 
 impl MoveJob {
     /// Moves the next messages, in batches that are bounded by bytes.
-    async fn run(self, caller: &Caller) -> Result<MoveReport> {
+    async fn run(self, caller: &Caller) -> Result<MoveOutcome> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
         let request = &part.request;
         let (listing, queue) = (part.clone(), part.record.id);
@@ -185,39 +189,34 @@ impl MoveJob {
             .await?;
         let mut listed = VecDeque::from(messages);
         let listed_count = listed.len();
-        let mut report = MoveReport {
-            dry_run: request.dry_run,
-            newest_entry,
-            ..MoveReport::default()
-        };
+        let mut outcome = MoveOutcome::default();
+        outcome.report.dry_run = request.dry_run;
+        outcome.report.newest_entry = newest_entry;
         let limit = request.limit.unwrap_or(u64::MAX);
-        while !listed.is_empty() && report.matched < limit && begun.elapsed() < DURATION_MAX {
+        while !listed.is_empty() && outcome.report.matched < limit && begun.elapsed() < DURATION_MAX
+        {
             let (batch, bytes) = next_batch(&mut listed);
             let memory = part.api.memory().reservation();
             memory.resize(BATCH_COPIES * bytes).await?;
             let looking = part.clone();
             let (updated, chosen) =
-                run_blocking(move || Ok(looking.select_batch(batch, report))).await?;
-            report = updated;
+                run_blocking(move || Ok(looking.select_batch(batch, outcome))).await?;
+            outcome = updated;
             if request.dry_run {
-                let capacity = SAMPLES_MAX - report.samples.len();
-                report
-                    .samples
-                    .extend(chosen.iter().take(capacity).map(sample));
+                let samples = &mut outcome.report.samples;
+                let capacity = SAMPLES_MAX - samples.len();
+                samples.extend(chosen.iter().take(capacity).map(sample));
             } else if !chosen.is_empty() {
                 let mut client =
                     InternalClient::open(part.api.broker(), caller, &part.vhost).await?;
-                let outcome = move_selected(&mut client, queue, &chosen).await;
+                let moved = move_selected(&mut client, queue, &chosen, &mut outcome).await;
                 client.close().await;
-                let (moved, refused) = outcome?;
-                part.audit(moved);
-                report.moved += moved;
-                report.refused += refused;
+                part.audit(moved?);
             }
         }
-        report.more = is_partial || report.examined < listed_count as u64;
-        selection::pace(request, begun, report.moved).await;
-        Ok(report)
+        outcome.report.more = is_partial || outcome.report.examined < listed_count as u64;
+        selection::pace(request, begun, outcome.report.moved).await;
+        Ok(outcome)
     }
 
     /// Records a batch that was moved. Each has its own record, because a later one may fail.
@@ -242,11 +241,12 @@ impl MoveJob {
     fn select_batch(
         &self,
         batch: Vec<QueuedMessage>,
-        mut report: MoveReport,
-    ) -> (MoveReport, Vec<SelectedMessage>) {
+        mut outcome: MoveOutcome,
+    ) -> (MoveOutcome, Vec<SelectedMessage>) {
         let (limit, now_ms) = (self.request.limit.unwrap_or(u64::MAX), now_ms());
         let mut chosen = Vec::new();
         for message in batch {
+            let report = &mut outcome.report;
             if report.matched >= limit {
                 break;
             }
@@ -254,7 +254,11 @@ impl MoveJob {
             report.last_entry = Some(message.entry);
             let entries = self.request.entries.as_ref();
             let is_named = entries.is_none_or(|entries| entries.contains(&message.entry));
-            if !is_named || !matches!(message.state, MessageState::Ready) {
+            if !is_named {
+                continue;
+            }
+            if !matches!(message.state, MessageState::Ready) {
+                outcome.add_reason(IN_PROGRESS);
                 continue;
             }
             let message = self.api.broker().load_message(self.record.id, message);
@@ -263,7 +267,7 @@ impl MoveJob {
                 chosen.push(one);
             }
         }
-        (report, chosen)
+        (outcome, chosen)
     }
 
     fn select(&self, message: &QueuedMessage, now_ms: u64) -> Option<SelectedMessage> {
@@ -273,16 +277,22 @@ impl MoveJob {
             if !matches(&self.request.filter, &properties, death.as_ref(), now_ms) {
                 return None;
             }
-            let (exchange, routing_key) = match &self.request.to {
-                Some(to) => target(to, &view.routing_key.bytes()),
-                None => self.redrive_target(death.as_ref()?, view.routing_key),
+            let (to, shown) = match &self.request.to {
+                Some(to) => target(
+                    to,
+                    (view.exchange.to_owned(), view.routing_key.bytes().to_vec()),
+                ),
+                None => {
+                    let is_trusted = self.is_by_administrator || message.is_dead_letter();
+                    self.redrive_target(death.as_ref()?, view.routing_key, is_trusted)
+                }
             };
             Some(SelectedMessage {
                 entry: message.entry,
                 death,
                 copy: MessageCopy {
-                    exchange,
-                    routing_key,
+                    to,
+                    shown,
                     properties: view.properties.to_vec(),
                     body: view.body.to_vec(),
                 },
@@ -290,26 +300,31 @@ impl MoveJob {
         })?
     }
 
-    /// Returns the exchange and routing key for redriving a dead letter. The target is only the
-    /// queue that dead-lettered it. If that queue is deleted, or is the source of the redrive, the
-    /// target is the exchange that the message was published to.
+    /// Returns where a dead letter is redriven to, and the address that it arrives with. The target
+    /// is only the queue that dead-lettered it. If that queue is deleted, or is the source of the
+    /// redrive, the target is the exchange that the message was published to.
+    ///
+    /// The original address is restored only from a trusted `x-death` header. A publisher could
+    /// otherwise make a message appear to come from an exchange that it may not write to.
     fn redrive_target(
         &self,
         death: &LastDeath,
         own_key: broker::RoutingKey<'_>,
-    ) -> (String, Vec<u8>) {
+        is_trusted: bool,
+    ) -> (Address, Address) {
         let metadata = self.api.broker().metadata();
         let vhost = metadata.vhost(&self.vhost);
         let is_there = vhost.is_ok_and(|vhost| vhost.queue(&death.queue).is_some());
         let queue = QueueName::new(&death.queue);
-        if is_there && queue != self.record.name {
+        let key = own_key.bytes_of_last_death(&death.routing_key);
+        let original = (death.exchange.clone(), key.into_owned());
+        let to = if is_there && queue != self.record.name {
             (String::new(), death.queue.clone().into_bytes())
         } else {
-            (
-                death.exchange.clone(),
-                own_key.bytes_of_last_death(&death.routing_key).into_owned(),
-            )
-        }
+            original.clone()
+        };
+        let shown = if is_trusted { original } else { to.clone() };
+        (to, shown)
     }
 }
 
@@ -327,12 +342,14 @@ fn next_batch(listed: &mut VecDeque<QueuedMessage>) -> (Vec<QueuedMessage>, usiz
     (batch, bytes)
 }
 
-fn target(to: &MoveTarget, own_key: &[u8]) -> (String, Vec<u8>) {
+/// Returns where a message with the address `own` is moved to, and the address that it arrives with.
+fn target(to: &MoveTarget, own: Address) -> (Address, Address) {
     match (&to.queue, &to.exchange) {
-        (Some(queue), _) => (String::new(), queue.clone().into_bytes()),
+        (Some(queue), _) => ((String::new(), queue.clone().into_bytes()), own),
         (None, exchange) => {
-            let key = to.routing_key.as_deref().map_or(own_key, str::as_bytes);
-            (exchange.clone().unwrap_or_default(), key.to_owned())
+            let key = to.routing_key.clone().map_or(own.1, String::into_bytes);
+            let address = (exchange.clone().unwrap_or_default(), key);
+            (address.clone(), address)
         }
     }
 }
@@ -343,17 +360,18 @@ fn sample(chosen: &SelectedMessage) -> MoveSample {
         entry: chosen.entry,
         reason: death.map(|death| death.reason.clone()),
         died_in: death.map(|death| death.queue.clone()),
-        to_exchange: chosen.copy.exchange.clone(),
-        to_routing_key: crate::render::text(&chosen.copy.routing_key),
+        to_exchange: chosen.copy.to.0.clone(),
+        to_routing_key: crate::render::text(&chosen.copy.to.1),
     }
 }
 
-/// Returns how many messages were moved, and how many stay because a target did not accept them.
+/// Moves the messages and adds the results to `outcome`. Returns how many were moved.
 async fn move_selected(
     client: &mut InternalClient,
     queue: QueueId,
     chosen: &[SelectedMessage],
-) -> Result<(u64, u64)> {
+    outcome: &mut MoveOutcome,
+) -> Result<u64> {
     let entries: Vec<u64> = chosen.iter().map(|chosen| chosen.entry).collect();
     let held = client.channel().reserve_messages(queue, &entries);
     // Skip messages that were delivered to a consumer in the meantime.
@@ -369,15 +387,19 @@ async fn move_selected(
     let mut moved = Vec::new();
     let mut refused = Vec::new();
     for (chosen, taken) in ours.iter().zip(taken) {
-        if taken {
-            moved.push(chosen.entry)
-        } else {
-            refused.push(chosen.entry)
+        match taken {
+            Ok(()) => moved.push(chosen.entry),
+            Err(reason) => {
+                refused.push(chosen.entry);
+                outcome.add_reason(&reason);
+            }
         }
     }
     let channel = client.channel();
     channel.settle_reserved(queue, &moved, true);
     channel.settle_reserved(queue, &refused, false);
     channel.end_turn();
-    Ok((moved.len() as u64, refused.len() as u64))
+    outcome.report.moved += moved.len() as u64;
+    outcome.report.refused += refused.len() as u64;
+    Ok(moved.len() as u64)
 }

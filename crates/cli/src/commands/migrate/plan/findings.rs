@@ -5,6 +5,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use broker_core::pattern::translate_pcre;
+use broker_core::setting_table::{self, Section};
 use fancy_regex::Regex;
 use management_api::SettingHints;
 use serde_json::Value;
@@ -30,6 +31,41 @@ const MIRRORED: &str = "it is mirrored, and would be on one node here; to keep i
                         `migrate start`";
 const EXPIRATION: &str = "a message's own time to live starts again when it is moved, because the \
                           old broker does not tell how much of it is left";
+
+/// The settings of classic and quorum queues whose arguments RabbitMQ 4.3 obeys.
+const RABBITMQ_ARGUMENTS: [&str; 16] = [
+    "consumer-disconnected-timeout",
+    "consumer-timeout",
+    "dead-letter-exchange",
+    "dead-letter-routing-key",
+    "dead-letter-strategy",
+    "delivery-limit",
+    "expires",
+    "max-length",
+    "max-length-bytes",
+    "max-priority",
+    "message-ttl",
+    "overflow",
+    "queue-leader-locator",
+    "queue-type",
+    "quorum-initial-group-size",
+    "single-active-consumer",
+];
+/// Those that it obeys only in quorum queues, while classic queues have them here too.
+const RABBITMQ_QUORUM_ARGUMENTS: [&str; 3] = [
+    "delayed-retry-max",
+    "delayed-retry-min",
+    "delayed-retry-type",
+];
+
+/// Returns whether an argument has an effect here, and none in RabbitMQ's queues of this type.
+fn begins_to_act(argument: &str, kind: &str) -> bool {
+    setting_table::find_argument(argument).is_some_and(|setting| {
+        let acts_there = RABBITMQ_ARGUMENTS.contains(&setting.key)
+            || kind == "quorum" && RABBITMQ_QUORUM_ARGUMENTS.contains(&setting.key);
+        !acts_there && !matches!(setting.section, Section::WithoutEffect | Section::Streams)
+    })
+}
 
 /// Reports the queues that are not moved, or that behave differently on the target.
 pub(super) fn of_queues(
@@ -72,10 +108,18 @@ pub(super) fn of_queues(
         if has_setting("max-length") || has_setting("max-length-bytes") {
             differs("its length limit applies to the moved and the new messages together");
         }
+        if queue.delayed > 0 {
+            differs(queues::DELAYED);
+        }
         for (key, _) in queue.arguments.as_object().into_iter().flatten() {
             if key.starts_with("x-") && !effective.contains(key.as_str()) {
                 let reason = format!("its argument {key} has no effect here");
                 report.unsupported.push(item("queue", vhost, name, reason));
+            } else if !brokers.source.is_sluicemq() && begins_to_act(key, &queue.kind) {
+                differs(&format!(
+                    "its argument {key} takes effect here, while RabbitMQ itself ignores it; to \
+                     avoid that, declare the queue here without it before `migrate start`"
+                ));
             }
         }
     }
@@ -201,6 +245,34 @@ pub(super) fn of_links(brokers: &Brokers, import: &Import, target: &Value, repor
             report
                 .differences
                 .push(item("policy", &vhost, &name, reason));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_arguments_that_rabbitmq_ignores_begin_to_act() {
+        for argument in [
+            "x-message-deduplication",
+            "qpid.group_header_key",
+            "x-capacity",
+        ] {
+            assert!(begins_to_act(argument, "quorum"), "{argument}");
+        }
+        for argument in [
+            "x-max-length",
+            "x-delayed-retry-min",
+            "x-queue-mode",
+            "x-own",
+        ] {
+            assert!(!begins_to_act(argument, "quorum"), "{argument}");
+        }
+        assert!(begins_to_act("x-delayed-retry-min", "classic"));
+        for key in RABBITMQ_ARGUMENTS {
+            assert!(setting_table::find(key).is_some(), "{key}");
         }
     }
 }

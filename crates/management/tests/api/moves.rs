@@ -1,0 +1,79 @@
+//! What `move` and `redrive` do to a message, and what they say about one that stays.
+
+use serde_json::{Value, json};
+
+use crate::support::{Http, TestServer};
+
+async fn publish(user: &Http, exchange: &str, key: &str, properties: Value) {
+    let message = json!({
+        "properties": properties, "routing_key": key, "payload": "m", "payload_encoding": "string",
+    });
+    let path = format!("/api/exchanges/%2F/{exchange}/publish");
+    assert_eq!(user.post_json(&path, message).await["routed"], true);
+}
+
+async fn peek(admin: &Http, queue: &str) -> Vec<Value> {
+    let rows = admin.get_json(&format!("/api/queues/%2F/{queue}/peek")).await;
+    rows.as_array().expect("an array").clone()
+}
+
+async fn move_to(admin: &Http, queue: &str, to: Value) -> Value {
+    let path = format!("/api/queues/%2F/{queue}/move");
+    admin.post_json(&path, json!({"to": to})).await
+}
+
+fn expect_refusal(report: &Value, text: &str) {
+    assert_eq!(report["refused"], 1, "{report}");
+    let reason = report["reasons"][0].as_str().expect("a reason");
+    assert!(reason.contains(text), "{reason}");
+}
+
+#[tokio::test]
+async fn a_message_enters_one_queue_with_its_route_and_its_user_id() {
+    let server = TestServer::start().await;
+    let (admin, ann) = (server.admin(), server.add_user("ann", "management").await);
+    for queue in ["dead", "billing", "other"] {
+        admin.declare_plain(queue).await;
+    }
+    let arguments = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"});
+    admin.declare("mail", arguments).await;
+    let binding = json!({"routing_key": "tenant"});
+    admin.expect_post(201, "/api/bindings/%2F/e/amq.direct/q/mail", binding).await;
+    let properties = json!({"user_id": "ann", "headers": {"CC": ["billing"]}});
+    publish(&ann, "amq.direct", "tenant", properties).await;
+    let reject = json!({"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"});
+    admin.post_json("/api/queues/%2F/mail/get", reject).await;
+    admin.list("/api/queues/%2F/dead/peek").await;
+
+    let report = admin.post_json("/api/queues/%2F/dead/redrive", json!({})).await;
+    assert_eq!(report["moved"], 1, "{report}");
+    let report = move_to(&admin, "mail", json!({"queue": "other"})).await;
+    assert_eq!(report["moved"], 1, "{report}");
+    let rows = peek(&admin, "other").await;
+    let message = &rows[0]["message"];
+    assert_eq!(message["exchange"], "amq.direct");
+    assert_eq!(message["routing_key"], "tenant");
+    assert_eq!(message["properties"]["user_id"], "ann");
+    assert_eq!(message["properties"]["headers"]["CC"], json!(["billing"]));
+    assert!(peek(&admin, "billing").await.is_empty());
+}
+
+#[tokio::test]
+async fn a_redrive_names_a_missing_permission_and_restores_no_route_that_a_publisher_claims() {
+    let server = TestServer::start().await;
+    let (admin, ann) = (server.admin(), server.add_user("ann", "management").await);
+    admin.declare_plain("dead").await;
+    admin.declare_plain("q").await;
+    let death = json!({"queue": "q", "exchange": "amq.topic", "routing-keys": ["k"]});
+    for _ in 0..2 {
+        let properties = json!({"headers": {"x-death": [death]}});
+        publish(&ann, "amq.default", "dead", properties).await;
+    }
+    let path = "/api/queues/%2F/dead/redrive";
+    ann.post_json(path, json!({"limit": 1})).await;
+    assert_eq!(peek(&admin, "q").await[0]["message"]["routing_key"], "q");
+
+    let read_only = json!({"configure": "", "write": "", "read": ".*"});
+    admin.update("/api/permissions/%2F/ann", read_only).await;
+    expect_refusal(&ann.post_json(path, json!({})).await, "refused for user 'ann'");
+}
