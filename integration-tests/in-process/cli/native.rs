@@ -35,6 +35,19 @@ fn queues_are_declared_listed_and_deleted() {
 }
 
 #[test]
+fn scheduled_messages_are_listed() {
+    let server = TestServer::start();
+    server.run("declare queue q").ok();
+    server
+        .run("publish -k q later --header x-opt-delivery-time=9000000000000")
+        .ok();
+    insta::assert_snapshot!(server.run("list queues").ok(), @r"
+    VHOST  NAME  TYPE     STATE    READY  UNACKED  DELAYED  CONSUMERS  POLICY  PROBLEMS
+    /      q     classic  running      0        0        1          0
+    ");
+}
+
+#[test]
 fn a_message_goes_in_and_comes_out() {
     let server = TestServer::start();
     server.run("declare queue q").ok();

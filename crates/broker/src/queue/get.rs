@@ -119,6 +119,22 @@ impl Queue {
         self.with_state(|state| state.machine.mark_reserved(channel.id));
     }
 
+    /// Reserves those of `entries` that are scheduled for this channel, and returns them.
+    pub(crate) fn reserve_scheduled(
+        &self,
+        context: &QueueContext,
+        channel: &ChannelState,
+        entries: &[EntryId],
+    ) -> Vec<EntryId> {
+        let reserved = self.with_state(|state| {
+            let leads = !self.has_stepped_down(context, state);
+            let mut reserved = entries.to_vec();
+            reserved.retain(|id| leads && state.machine.reserve_scheduled(channel.id, *id));
+            reserved
+        });
+        reserved.unwrap_or_default()
+    }
+
     /// Assigns those of `entries` that are ready to this channel as unacked. Returns the entries
     /// that the channel then has.
     pub(crate) fn reserve_entries(

@@ -160,6 +160,7 @@ impl Queue {
                 let mut entries = chosen.to_vec();
                 entries.sort_unstable();
                 entries.dedup();
+                entries.retain(|id| machine.scheduled_reserved_by(*id).is_none());
                 entries.retain(|id| {
                     machine.entry(*id).is_some_and(|own| {
                         !matches!(

@@ -14,6 +14,8 @@ use super::watch::WatchOption;
 
 /// The API's largest page size.
 const PAGE_MAX: usize = 500;
+/// Scheduled messages and delayed retries. The table of queues has this column if any queue has some.
+const DELAYED: (&str, &str) = ("DELAYED", "messages_delayed");
 
 /// List queues, exchanges, connections or other objects.
 #[derive(Args, Debug)]
@@ -41,8 +43,21 @@ impl List {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         self.watch.run(|| {
             let rows = self.fetch(context)?;
-            context.print_rows(&rows, self.kind.columns(), self.kind.name_field())
+            let mut columns = self.kind.columns().to_vec();
+            if self.is_default_queue_table(context)
+                && rows.iter().any(|row| row[DELAYED.1].as_u64() > Some(0))
+                && let Some(at) = columns.iter().position(|(_, field)| *field == "consumers")
+            {
+                columns.insert(at, DELAYED);
+            }
+            context.print_rows(&rows, &columns, self.kind.name_field())
         })
+    }
+
+    fn is_default_queue_table(&self, context: &CommandContext) -> bool {
+        self.kind == ObjectKind::Queues
+            && context.format() == Format::Table
+            && !context.has_columns()
     }
 
     fn fetch(&self, context: &CommandContext) -> Result<Vec<Value>> {
@@ -98,6 +113,9 @@ impl List {
         if self.kind == ObjectKind::Queues && is_narrow {
             let mut fields: Vec<_> = fields.into_iter().map(|column| column.field).collect();
             fields.push(self.kind.name_field().into());
+            if self.is_default_queue_table(context) {
+                fields.push(DELAYED.1.into());
+            }
             query.push(format!("columns={}", encoded(&fields.join(","))));
         }
         if query.is_empty() {

@@ -142,7 +142,7 @@ fn move_messages(
     let counts = client
         .get(&api_path(["queues", context.vhost(), queue]))
         .map_err(failed)?;
-    let total = counts["messages_ready"].as_u64().unwrap_or_default();
+    let total = counts["messages"].as_u64().unwrap_or_default();
     let path = api_path(["queues", context.vhost(), queue, verb]);
     let bar = progress::bar(total, "examined", context.quiet());
     let mut request = MoveBatch {

@@ -13,7 +13,9 @@ async fn publish(user: &Http, exchange: &str, key: &str, properties: Value) {
 }
 
 async fn peek(admin: &Http, queue: &str) -> Vec<Value> {
-    let rows = admin.get_json(&format!("/api/queues/%2F/{queue}/peek")).await;
+    let rows = admin
+        .get_json(&format!("/api/queues/%2F/{queue}/peek"))
+        .await;
     rows.as_array().expect("an array").clone()
 }
 
@@ -38,14 +40,18 @@ async fn a_message_enters_one_queue_with_its_route_and_its_user_id() {
     let arguments = json!({"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"});
     admin.declare("mail", arguments).await;
     let binding = json!({"routing_key": "tenant"});
-    admin.expect_post(201, "/api/bindings/%2F/e/amq.direct/q/mail", binding).await;
+    admin
+        .expect_post(201, "/api/bindings/%2F/e/amq.direct/q/mail", binding)
+        .await;
     let properties = json!({"user_id": "ann", "headers": {"CC": ["billing"]}});
     publish(&ann, "amq.direct", "tenant", properties).await;
     let reject = json!({"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"});
     admin.post_json("/api/queues/%2F/mail/get", reject).await;
     admin.list("/api/queues/%2F/dead/peek").await;
 
-    let report = admin.post_json("/api/queues/%2F/dead/redrive", json!({})).await;
+    let report = admin
+        .post_json("/api/queues/%2F/dead/redrive", json!({}))
+        .await;
     assert_eq!(report["moved"], 1, "{report}");
     let report = move_to(&admin, "mail", json!({"queue": "other"})).await;
     assert_eq!(report["moved"], 1, "{report}");
@@ -75,5 +81,44 @@ async fn a_redrive_names_a_missing_permission_and_restores_no_route_that_a_publi
 
     let read_only = json!({"configure": "", "write": "", "read": ".*"});
     admin.update("/api/permissions/%2F/ann", read_only).await;
-    expect_refusal(&ann.post_json(path, json!({})).await, "refused for user 'ann'");
+    expect_refusal(
+        &ann.post_json(path, json!({})).await,
+        "refused for user 'ann'",
+    );
+}
+
+#[tokio::test]
+async fn a_scheduled_message_keeps_its_time_whether_its_move_is_refused_or_succeeds() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let no_space = json!({"x-max-length": 0, "x-overflow": "reject-publish"});
+    admin.declare("full", no_space).await;
+    admin.declare_plain("classic").await;
+    admin
+        .declare("quorum", json!({"x-queue-type": "quorum"}))
+        .await;
+    let headers = json!({"x-opt-delivery-time": 9_000_000_000_000_u64, "CC": ["nobody"]});
+    publish(
+        &admin,
+        "amq.default",
+        "classic",
+        json!({"headers": headers}),
+    )
+    .await;
+    let due = peek(&admin, "classic").await[0]["delayed_until"].clone();
+    assert!(!due.is_null());
+
+    for (from, to) in [("classic", "quorum"), ("quorum", "classic")] {
+        for (refusing, reason) in [
+            (json!({"queue": "full"}), "queue 'full' did not accept"),
+            (json!({"exchange": "amq.direct"}), "to no queue"),
+        ] {
+            expect_refusal(&move_to(&admin, from, refusing).await, reason);
+            assert_eq!(peek(&admin, from).await[0]["delayed_until"], due);
+        }
+        let report = move_to(&admin, from, json!({"queue": to})).await;
+        assert_eq!(report["moved"], 1, "{report}");
+        assert!(peek(&admin, from).await.is_empty());
+        assert_eq!(peek(&admin, to).await[0]["delayed_until"], due);
+    }
 }

@@ -123,7 +123,7 @@ export function messageBrowser(queue, fields, verbs, onReload) {
   const selected = new Set();
   const scope = note();
   const showScope = () => {
-    const all = Object.keys(filter).length > 0 ? 'all ready messages that match the filter' : 'all ready messages';
+    const all = Object.keys(filter).length > 0 ? 'all waiting messages that match the filter' : 'all waiting messages';
     scope.textContent = `Applies to ${selected.size > 0 ? `the ${selected.size} selected` : all}`;
   };
   showScope();
@@ -142,7 +142,7 @@ export function messageBrowser(queue, fields, verbs, onReload) {
       type: 'checkbox',
       'aria-label': `Select message ${message.entry}`,
       checked: selected.has(message.entry),
-      // Only ready messages can be moved. Delayed ones can be discarded too.
+      // Of the delayed messages, all can be discarded, and the scheduled ones can be moved.
       disabled: !['ready', 'delayed'].includes(message.state),
       onchange: (/** @type {{target: HTMLInputElement}} */ { target }) => {
         selected[target.checked ? 'add' : 'delete'](message.entry);

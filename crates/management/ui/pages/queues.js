@@ -45,7 +45,7 @@ const COLUMNS = [
   number('Unacked', 'messages_unacknowledged'),
   { ...number('Total', 'messages'), isOptional: true },
   { ...number('Size', 'message_bytes', bytes), isOptional: true },
-  { ...number('Delayed', 'messages_delayed'), isOptional: true, isUnsorted: true },
+  { ...number('Delayed', 'messages_delayed'), isUnsorted: true },
   { ...number('Oldest message', 'oldest_message_age_ms', duration), isOptional: true, isUnsorted: true },
   number('Consumers', 'consumers'),
   { title: 'At prefetch', field: 'at_prefetch', isOptional: true, isUnsorted: true },

@@ -12,7 +12,7 @@ use super::connection::{Connection, message_of};
 use super::publisher::{body_bytes, commit_buffered};
 use super::{Workload, around, consumer};
 use crate::history::{MessageId, Step};
-use crate::pipeline::Pipeline;
+use crate::pipeline::{Action, Pipeline, Setting};
 use crate::queues::VHOST;
 use crate::queues::{PREFETCH, Queue};
 
@@ -112,7 +112,7 @@ pub(super) async fn confirm_then_ack(
     Ok(())
 }
 
-/// Moves the ready messages once, as the management API does. Only the queue's leader finds any.
+/// Moves the waiting messages once, as the management API does. Only the queue's leader finds any.
 pub(super) async fn move_ready(
     connection: &mut Connection,
     broker: &Broker,
@@ -132,10 +132,18 @@ pub(super) async fn move_ready(
             .await;
     };
     connection.confirm_select().await?;
+    // A purge or a length limit may remove a scheduled message while its copy is under way.
+    let takes_scheduled =
+        !pipeline.actions.contains(&Action::Purge) && !pipeline.has_setting(Setting::DropHead);
     let mut copies = BTreeMap::new();
     for message in broker.messages(id, MessageStateFilter::All, 0, 100) {
         let copy = message.with_view(|view| (view.properties.to_vec(), view.body.to_vec()));
-        if let (MessageState::Ready, Some(copy)) = (&message.state, copy) {
+        let is_taken = match message.state {
+            MessageState::Ready => true,
+            MessageState::Scheduled { .. } => takes_scheduled,
+            _ => false,
+        };
+        if is_taken && let Some(copy) = copy {
             copies.insert(message.entry, copy);
         }
     }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, ReturnCause, Settlement};
+use broker_core::queue::{EntryId, EntryState, ReturnCause, Settlement};
 use broker_core::{QueueName, Refusal};
 
 use super::Channel;
@@ -42,8 +42,8 @@ impl PlannedMove<'_> {
 }
 
 impl Channel {
-    /// Reserves those of the messages that are ready, and returns their ids. The others are gone or
-    /// unacked.
+    /// Reserves those of the messages that are ready or scheduled, and returns their ids in ascending
+    /// order. The others are gone or unacked.
     pub fn reserve_messages(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
         let decides = |queue: &Arc<Queue>| {
             !self.node.context().is_remote(queue) && !self.node.context().is_resyncing(queue.driver)
@@ -56,7 +56,9 @@ impl Channel {
             .lock()
             .record_queue(queue.id, |id| self.node.context().has_queue(id));
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
-        let held = queue.reserve_entries(self.node.context(), &self.state, &entries);
+        let mut held = queue.reserve_scheduled(self.node.context(), &self.state, &entries);
+        held.extend(queue.reserve_entries(self.node.context(), &self.state, &entries));
+        held.sort_unstable();
         queue.mark_reserved(&self.state);
         held.into_iter().map(|id| id.0).collect()
     }
@@ -166,14 +168,25 @@ impl Channel {
     }
 
     /// Ends the reservation of messages. They are removed if `moved` is true, and otherwise
-    /// requeued at their original positions. Takes effect at the end of the turn.
+    /// requeued at their original positions. Takes effect at the end of the turn. A scheduled
+    /// message that was not moved stays reserved until the channel closes.
     pub fn settle_reserved(&mut self, queue: QueueId, entries: &[u64], moved: bool) {
         let how = if moved {
             Settlement::Ack
         } else {
             Settlement::Requeue(self.node.engine.broker_cause_or(ReturnCause::NodeDown))
         };
-        let entries = entries.iter().map(|id| (queue, EntryId(*id), how));
-        self.settles.extend(entries);
+        let mut entries = Vec::from_iter(entries.iter().copied().map(EntryId));
+        if !moved && let Some(source) = self.node.context().queue(queue) {
+            // A new leader would take the requeue of a scheduled message as proof that it was due.
+            source.with_state(|state| {
+                entries.retain(|id| {
+                    let found = state.machine.entry(*id).map(|entry| entry.state);
+                    !matches!(found, Some(EntryState::Scheduled { .. }))
+                });
+            });
+        }
+        self.settles
+            .extend(entries.into_iter().map(|id| (queue, id, how)));
     }
 }

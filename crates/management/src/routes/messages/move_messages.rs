@@ -237,7 +237,7 @@ impl MoveJob {
         self.api.broker().audit(action);
     }
 
-    /// Reads a batch and selects the ready messages that match the filter.
+    /// Reads a batch and selects the ready and scheduled messages that match the filter.
     fn select_batch(
         &self,
         batch: Vec<QueuedMessage>,
@@ -257,7 +257,10 @@ impl MoveJob {
             if !is_named {
                 continue;
             }
-            if !matches!(message.state, MessageState::Ready) {
+            if !matches!(
+                message.state,
+                MessageState::Ready | MessageState::Scheduled { .. }
+            ) {
                 outcome.add_reason(IN_PROGRESS);
                 continue;
             }
