@@ -6,6 +6,7 @@ use amqp::Table;
 use crate::arguments::{is_same_argument, queue_argument_names};
 use crate::exchange::ExchangeKind;
 use crate::federation::INTERNAL_PURPOSE;
+use crate::foreign_settings;
 use crate::metadata::{ExchangeRecord, QueueRecord};
 use crate::policy::{
     QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments, work_argument_names,
@@ -39,6 +40,9 @@ impl UnknownArgument {
     pub fn next_step(&self) -> String {
         if let Some(reason) = &self.reason {
             return format!("correct the declaration: {reason}");
+        }
+        if let Some(replacement) = foreign_settings::replacement(&self.name) {
+            return format!("instead, {replacement}");
         }
         match &self.nearest {
             Some(nearest) => format!("declare it anew with '{nearest}', if that was meant"),

@@ -19,7 +19,7 @@ pub struct RabbitMqDefault {
     pub difference: &'static str,
 }
 
-const RABBITMQ_DEFAULTS: [RabbitMqDefault; 4] = [
+const RABBITMQ_DEFAULTS: [RabbitMqDefault; 5] = [
     RabbitMqDefault {
         key: "quorum.consumer_timeout_action",
         value: "cancel",
@@ -30,6 +30,11 @@ const RABBITMQ_DEFAULTS: [RabbitMqDefault; 4] = [
         key: "quorum.consumer_timeout_in_classic_queues",
         value: "false",
         difference: "a policy's consumer-timeout also applies to classic queues",
+    },
+    RabbitMqDefault {
+        key: "quorum.delayed_retry_in_classic_queues",
+        value: "false",
+        difference: "a policy's delayed retry also applies to classic queues",
     },
     RabbitMqDefault {
         key: "quorum.delivery_limit_counts",

@@ -76,6 +76,7 @@ const SHARED: &[&str] = &[
     "quorum.consumer_timeout",
     "quorum.consumer_timeout_action",
     "quorum.consumer_timeout_in_classic_queues",
+    "quorum.delayed_retry_in_classic_queues",
     "quorum.delivery_limit",
     "quorum.delivery_limit_counts",
     "quorum.delivery_limit_cycles",

@@ -411,6 +411,8 @@ pub struct Quorum {
     pub consumer_timeout_action: TimeoutAction,
     /// Whether `consumer-timeout` in a policy or in vhost defaults also applies to classic queues.
     pub consumer_timeout_in_classic_queues: bool,
+    /// Whether `delayed-retry-type` in a policy or in vhost defaults also applies to classic queues.
+    pub delayed_retry_in_classic_queues: bool,
     /// How often a message can be requeued before it is dead-lettered or dropped.
     pub delivery_limit: CountLimit,
     /// Which requeues count towards `delivery_limit`.
@@ -626,6 +628,7 @@ impl Default for Quorum {
             consumer_timeout: Timeout::After(TimeSpan::seconds(1800)),
             consumer_timeout_action: TimeoutAction::Close,
             consumer_timeout_in_classic_queues: true,
+            delayed_retry_in_classic_queues: true,
             delivery_limit: CountLimit::AtMost(20),
             delivery_limit_counts: DeliveryLimitCounts::Returns,
             delivery_limit_cycles: DeliveryLimitCycles::Keep,

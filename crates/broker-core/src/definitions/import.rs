@@ -10,12 +10,15 @@ use amqp::Table;
 
 use super::authors::LinkAuthors;
 use super::report::{ImportReport, ImportedObject};
-use super::unsupported::{drop_retired_arguments, drop_retired_policy_keys};
+use super::unsupported::{
+    convert_foreign_policy_keys, drop_retired_arguments, drop_retired_policy_keys,
+};
 use super::{
     BindingDefinition, Definitions, ParameterDefinition, UserDefinition, VhostDefinition,
     VhostMetadata,
 };
 use crate::arguments::QUEUE_TYPE;
+use crate::foreign_settings::{self, DEDUPLICATION};
 use crate::ids::NodeId;
 use crate::metadata::{
     EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
@@ -426,6 +429,11 @@ impl<'a> ImportPlanner<'a> {
             self.report.skip_unsupported(object, reason);
             return;
         }
+        let notes = convert_foreign_policy_keys(&mut policy, scope);
+        if !notes.is_empty() && policy.definition == Some(PolicyValue::Map(Vec::new())) {
+            self.report.skip_unsupported(object, notes.join("; "));
+            return;
+        }
         let current = self
             .existing_vhost(&vhost)
             .and_then(|found| found.policies(scope).find(&policy.name));
@@ -441,6 +449,9 @@ impl<'a> ImportPlanner<'a> {
                 self.report.skip_unsupported(object, reason);
             }
             return;
+        }
+        for note in notes {
+            self.report.warn(object.clone(), note);
         }
         if !retired.is_empty() {
             let reason = format!("dropped keys that RabbitMQ 4 has retired: {retired}");
@@ -476,12 +487,24 @@ impl<'a> ImportPlanner<'a> {
             let exists = self
                 .existing_vhost(&vhost)
                 .is_some_and(|found| found.exchange(name).is_some());
+            // The plugin's exchange routes as a fanout exchange does.
+            let is_of_plugin = &*exchange.kind == DEDUPLICATION;
+            let kind: &str = if is_of_plugin {
+                "fanout"
+            } else {
+                &exchange.kind
+            };
+            if !exists && (is_of_plugin || exchange.arguments.get(DEDUPLICATION).is_some()) {
+                let advice = foreign_settings::advice([DEDUPLICATION]);
+                let reason = format!("it is a {kind} exchange without deduplication here{advice}");
+                self.report.warn(object.clone(), reason);
+            }
             let what = format!("the argument table of exchange '{name}'");
             let declaration = table_of(&exchange.arguments, what).map(|arguments| {
                 MetadataChange::DeclareExchange {
                     vhost,
                     exchange: exchange.name.clone(),
-                    exchange_type: exchange.kind.clone(),
+                    exchange_type: kind.into(),
                     durable: exchange.durable,
                     auto_delete: exchange.auto_delete,
                     internal: exchange.internal,

@@ -285,6 +285,10 @@ pub enum ExchangeArgumentError {
     MaxHopsType,
 }
 
+fn advice_on_keys(entries: &[(Box<str>, PolicyValue)]) -> String {
+    crate::foreign_settings::advice(entries.iter().map(|(key, _)| &**key))
+}
+
 /// Why a policy is invalid. `Display` gives the complete reason that the HTTP API shows.
 #[derive(Clone, Debug, PartialEq, thiserror::Error, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
@@ -323,7 +327,7 @@ pub enum PolicyError {
     )]
     RetryMaxBelowMin { min: i64, max: i64 },
     /// These keys are unknown, or are not allowed in an operator policy.
-    #[error("Validation failed\n\n{} are not recognised policy settings\n", PolicyValue::render_pairs(.0))]
+    #[error("Validation failed\n\n{} are not recognised policy settings{}\n", PolicyValue::render_pairs(.0), advice_on_keys(.0))]
     UnknownKeys(Vec<(Box<str>, PolicyValue)>),
     /// The value is invalid for the key. `noun` is RabbitMQ's description of the value.
     #[error("Validation failed\n\n{value} is not a valid {noun}\n")]

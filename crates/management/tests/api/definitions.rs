@@ -89,6 +89,42 @@ async fn a_complete_import_has_a_report_only_on_request() {
 }
 
 #[tokio::test]
+async fn the_deduplication_settings_of_other_brokers_are_converted_or_explained() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let definition = json!({"x-message-deduplication": true, "x-cache-ttl": 500});
+    let policy = json!({"name": "p", "pattern": "", "definition": definition});
+    let idle = json!({"name": "idle", "pattern": "", "definition": {"x-cache-size": 5}});
+    let exchange = json!({"name": "e", "type": "x-message-deduplication"});
+    let definitions = json!({"policies": [policy, idle], "exchanges": [exchange]});
+    let report = admin.post_json("/api/definitions/%2F", definitions).await;
+    for (list, text) in [
+        ("warnings", "deduplication-window"),
+        ("warnings", "fanout exchange without deduplication"),
+        ("skipped", "deduplication-max-keys"),
+    ] {
+        assert!(report[list].to_string().contains(text), "{report}");
+    }
+    let stored = admin.get_json("/api/policies/%2F/p").await;
+    assert_eq!(stored["definition"], json!({"message-deduplication": true}));
+    assert_eq!(
+        admin.get_json("/api/exchanges/%2F/e").await["type"],
+        "fanout"
+    );
+
+    for (path, body) in [
+        ("/api/policies/%2F/p", policy),
+        ("/api/exchanges/%2F/new", exchange),
+    ] {
+        let refusal = admin.put(path, body).await.json().to_string();
+        assert!(
+            refusal.contains("policy key message-deduplication"),
+            "{refusal}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn mirroring_keys_are_dropped_by_an_import_and_refused_in_a_single_policy() {
     let server = TestServer::start().await;
     let admin = server.admin();

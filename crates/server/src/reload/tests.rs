@@ -71,6 +71,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("quorum.consumer_timeout", "5s"),
     ("quorum.consumer_timeout_action", "return"),
     ("quorum.consumer_timeout_in_classic_queues", "false"),
+    ("quorum.delayed_retry_in_classic_queues", "false"),
     ("quorum.delivery_limit", "7"),
     ("quorum.delivery_limit_counts", "failures"),
     ("quorum.delivery_limit_cycles", "drop"),

@@ -34,11 +34,15 @@ fn put(api: SocketAddr, path: &str, body: &Value) {
     assert_eq!(status, 201, "{path}: {body}");
 }
 
-/// Returns the effective `consumer-timeout` of a queue.
 fn timeout_of(api: SocketAddr, queue: &str) -> Value {
+    setting_of(api, queue, "consumer-timeout")
+}
+
+/// Returns an effective setting of a queue.
+fn setting_of(api: SocketAddr, queue: &str, key: &str) -> Value {
     let explained = get(api, &format!("/api/queues/%2F/{queue}/settings"));
     let mut rows = explained["settings"].as_array().expect("rows").iter();
-    let row = rows.find(|row| row["key"] == "consumer-timeout");
+    let row = rows.find(|row| row["key"] == key);
     row.expect("the setting")["value"].clone()
 }
 
@@ -48,18 +52,23 @@ fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
     let off = "compatibility: {rabbitmq: false}";
     let mut program = Program::start(with_file(dir.path(), "--config", "broker.yaml", off));
     let api = program.listens("management");
-    let policy = json!({"pattern": "", "definition": {"consumer-timeout": 3000}});
+    let definition =
+        json!({"consumer-timeout": 3000, "delayed-retry-type": "all", "delayed-retry-min": 5});
+    let policy = json!({"pattern": "", "definition": definition});
     put(api, "/api/policies/%2F/slow", &policy);
     for kind in ["classic", "quorum"] {
         let queue = json!({"durable": true, "arguments": {"x-queue-type": kind}});
         put(api, &format!("/api/queues/%2F/{kind}"), &queue);
         assert_eq!(timeout_of(api, kind), 3000);
+        assert_eq!(setting_of(api, kind, "delayed-retry-type"), "all");
     }
 
     let on = "compatibility: {rabbitmq: true}";
     fs::write(dir.path().join("broker.yaml"), on).expect("written");
     until(|| timeout_of(api, "classic"), Value::is_null);
     assert_eq!(timeout_of(api, "quorum"), 3000);
+    assert_eq!(setting_of(api, "classic", "delayed-retry-type"), "disabled");
+    assert_eq!(setting_of(api, "quorum", "delayed-retry-type"), "all");
     until(
         || get(api, "/api/config/effective"),
         |shown| shown["quorum"]["delivery_limit_counts"] == "failures",
@@ -74,7 +83,7 @@ fn a_rabbitmq_conf_without_the_compatibility_switch_reports_the_differences() {
     assert!(line.contains("WARN"), "{line}");
     assert!(line.contains("set compatibility.rabbitmq"), "{line}");
 
-    for (switch, notes) in [("false", 4), ("true", 0)] {
+    for (switch, notes) in [("false", 5), ("true", 0)] {
         let mut check = with_conf(dir.path(), "heartbeat = 30");
         check.env("SLUICEMQ__COMPATIBILITY__RABBITMQ", switch);
         let output = check.arg("check-config").output().expect("it runs");

@@ -14,7 +14,7 @@ fn with_file(text: &str, assignments: &[&str]) -> LoadedSettings {
 
 #[test]
 fn the_switch_changes_the_defaults_and_is_named_as_their_origin() {
-    assert_eq!(rabbitmq_differences(&Settings::default()).len(), 4);
+    assert_eq!(rabbitmq_differences(&Settings::default()).len(), 5);
     let loaded = with_file("compatibility: {rabbitmq: true}", &[]);
     assert!(rabbitmq_differences(&loaded.settings).is_empty());
     let changed: Vec<String> = loaded
@@ -28,6 +28,7 @@ fn the_switch_changes_the_defaults_and_is_named_as_their_origin() {
         [
             "quorum.consumer_timeout_action = cancel",
             "quorum.consumer_timeout_in_classic_queues = false",
+            "quorum.delayed_retry_in_classic_queues = false",
             "quorum.delivery_limit_counts = failures",
             "quorum.delivery_limit_cycles = drop",
         ]

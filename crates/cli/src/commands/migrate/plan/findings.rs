@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
+use broker_core::foreign_settings;
 use broker_core::pattern::translate_pcre;
 use broker_core::setting_table::{self, Section};
 use fancy_regex::Regex;
@@ -113,7 +114,8 @@ pub(super) fn of_queues(
         }
         for (key, _) in queue.arguments.as_object().into_iter().flatten() {
             if key.starts_with("x-") && !effective.contains(key.as_str()) {
-                let reason = format!("its argument {key} has no effect here");
+                let advice = foreign_settings::advice([key.as_str()]);
+                let reason = format!("its argument {key} has no effect here{advice}");
                 report.unsupported.push(item("queue", vhost, name, reason));
             } else if !brokers.source.is_sluicemq() && begins_to_act(key, &queue.kind) {
                 differs(&format!(
