@@ -3,9 +3,14 @@
 //! The hash function is implemented here and must never change. A key has to reach the same queue
 //! after an upgrade, or its messages lose their order.
 
-use amqp::Value;
-use rustc_hash::FxHashSet;
+mod weights;
 
+use std::collections::BTreeSet;
+
+use amqp::Value;
+use rustc_hash::FxHashMap;
+
+use self::weights::Weights;
 use super::HashSource;
 use super::table::BindingTarget;
 use crate::message_view::MessageView;
@@ -65,20 +70,22 @@ struct WeightedBinding {
 #[derive(Clone, Debug)]
 pub(crate) struct ConsistentHash {
     source: HashSource,
-    /// Ordered by sequence number.
-    bindings: Vec<WeightedBinding>,
-    /// The exclusive end of each destination's range of buckets.
-    bucket_ends: Vec<(u64, BindingTarget)>,
-    owners: FxHashSet<BindingTarget>,
+    /// In binding order. A removed binding leaves `None`, until those are the majority.
+    slots: Vec<Option<WeightedBinding>>,
+    /// The number of buckets of each slot. Only a destination's oldest binding has any.
+    weights: Weights,
+    slot_by_sequence: FxHashMap<u64, usize>,
+    slots_by_target: BTreeSet<(BindingTarget, usize)>,
 }
 
 impl ConsistentHash {
     pub(crate) fn new(source: HashSource) -> Self {
         Self {
             source,
-            bindings: Vec::new(),
-            bucket_ends: Vec::new(),
-            owners: FxHashSet::default(),
+            slots: Vec::new(),
+            weights: Weights::default(),
+            slot_by_sequence: FxHashMap::default(),
+            slots_by_target: BTreeSet::new(),
         }
     }
 
@@ -90,34 +97,58 @@ impl ConsistentHash {
         let Ok(weight) = parse_weight(key) else {
             return;
         };
-        let binding = WeightedBinding {
+        self.push(WeightedBinding {
             sequence,
             weight,
             target,
-        };
-        self.bindings.push(binding);
-        self.add_buckets(binding);
+        });
     }
 
     pub(crate) fn unbind(&mut self, sequence: u64) {
-        self.bindings.retain(|binding| binding.sequence != sequence);
-        self.bucket_ends.clear();
-        self.owners.clear();
-        for place in 0..self.bindings.len() {
-            self.add_buckets(self.bindings[place]);
+        let Some(slot) = self.slot_by_sequence.remove(&sequence) else {
+            return;
+        };
+        let Some(removed) = self.slots[slot].take() else {
+            return;
+        };
+        let had_buckets = self.oldest_slot(removed.target) == Some(slot);
+        self.slots_by_target.remove(&(removed.target, slot));
+        if had_buckets {
+            self.weights.add(slot, -i64::from(removed.weight));
+            if let Some(next) = self.oldest_slot(removed.target)
+                && let Some(binding) = self.slots[next]
+            {
+                self.weights.add(next, i64::from(binding.weight));
+            }
+        }
+        if self.slot_by_sequence.len() * 2 < self.slots.len() {
+            let slots = std::mem::take(&mut self.slots);
+            *self = Self::new(self.source.clone());
+            for binding in slots.into_iter().flatten() {
+                self.push(binding);
+            }
         }
     }
 
-    fn add_buckets(&mut self, binding: WeightedBinding) {
-        if !self.owners.insert(binding.target) {
-            return;
-        }
-        let end = self.buckets() + u64::from(binding.weight);
-        self.bucket_ends.push((end, binding.target));
+    fn push(&mut self, binding: WeightedBinding) {
+        let slot = self.slots.len();
+        let is_oldest = self.oldest_slot(binding.target).is_none();
+        self.weights
+            .push(if is_oldest { binding.weight } else { 0 });
+        self.slots.push(Some(binding));
+        self.slot_by_sequence.insert(binding.sequence, slot);
+        self.slots_by_target.insert((binding.target, slot));
+    }
+
+    fn oldest_slot(&self, target: BindingTarget) -> Option<usize> {
+        let mut own = self
+            .slots_by_target
+            .range((target, 0)..=(target, usize::MAX));
+        own.next().map(|(_, slot)| *slot)
     }
 
     fn buckets(&self) -> u64 {
-        self.bucket_ends.last().map_or(0, |(end, _)| *end)
+        self.weights.total()
     }
 
     pub(crate) fn pick(&self, key: &[u8], message: &dyn MessageView) -> Option<BindingTarget> {
@@ -135,8 +166,8 @@ impl ConsistentHash {
                 .map_or_else(|| hash(MISSING), |seconds| hash(&seconds.to_be_bytes())),
         };
         let bucket = jump(hashed, self.buckets());
-        let place = self.bucket_ends.partition_point(|(end, _)| *end <= bucket);
-        self.bucket_ends.get(place).map(|(_, target)| *target)
+        let slot = *self.slots.get(self.weights.slot_of(bucket))?;
+        slot.map(|binding| binding.target)
     }
 }
 

@@ -60,6 +60,49 @@ fn the_hash_stays_the_same_for_ever() {
     assert_eq!(picked, [7, 1, 9, 1, 2, 7, 0, 0].map(queue));
 }
 
+/// Lists the owner of each bucket, as every release assigns them.
+fn plain_buckets(bindings: &[WeightedBinding]) -> Vec<BindingTarget> {
+    let mut buckets = Vec::new();
+    for binding in bindings {
+        if !buckets.contains(&binding.target) {
+            buckets.extend(std::iter::repeat_n(binding.target, binding.weight as usize));
+        }
+    }
+    buckets
+}
+
+#[test]
+fn keys_reach_the_same_queues_as_in_the_releases_after_any_changes() {
+    let mut ring = ring(&[]);
+    let mut bindings: Vec<WeightedBinding> = Vec::new();
+    for sequence in 0..3_000_u64 {
+        let [action, choice, weight, ..] = hash(&sequence.to_be_bytes()).to_be_bytes();
+        // The ring grows and shrinks in turns.
+        let unbinds_below = if sequence % 300 < 120 { 64 } else { 192 };
+        if action < unbinds_below && !bindings.is_empty() {
+            let position = usize::from(choice) % bindings.len();
+            ring.unbind(bindings.remove(position).sequence);
+        } else {
+            let (weight, target) = (u32::from(weight % 5 + 1), queue(u64::from(choice % 30)));
+            ring.bind(sequence, &weight.to_string(), target);
+            bindings.push(WeightedBinding {
+                sequence,
+                weight,
+                target,
+            });
+        }
+        assert!(ring.slots.len() <= 2 * bindings.len());
+        let buckets = plain_buckets(&bindings);
+        for key in 0..100_u8 {
+            let bucket = jump(hash(&[key]), buckets.len() as u64);
+            assert_eq!(
+                ring.pick(&[key], &NoMessage),
+                buckets.get(bucket as usize).copied()
+            );
+        }
+    }
+}
+
 #[test]
 fn binding_again_with_another_weight_changes_nothing_until_the_first_goes() {
     let mut ring = ring(&["1", "1"]);
