@@ -1,13 +1,13 @@
 //! The headers exchange, whose bindings list the headers that a message must carry.
 //!
 //! Values are compared regardless of their width on the wire. Each binding is parsed once, when it
-//! is created. Routing tests the bindings one by one.
+//! is created. `index` selects the bindings that a message is tested against.
 
-use std::collections::BTreeMap;
+mod index;
 
 use amqp::{ShortString, Table, Value};
 
-use super::table::{BindingTarget, BindingTargets};
+pub(crate) use self::index::HeadersTable;
 use crate::arguments::render_value;
 use crate::policy_value::ErlangBinary;
 use crate::refusal::BindingError;
@@ -130,33 +130,6 @@ fn same_table(one: &Table, other: &Table) -> bool {
             .all(|(key, value)| other.get(key).is_some_and(|found| same_value(value, found)))
     };
     one.len() == other.len() && covers(one, other) && covers(other, one)
-}
-
-/// The bindings of a headers exchange, in creation order.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct HeadersTable {
-    rules: BTreeMap<u64, (HeadersMatch, BindingTarget)>,
-}
-
-impl HeadersTable {
-    pub(crate) fn bind(&mut self, sequence: u64, rule: HeadersMatch, target: BindingTarget) {
-        self.rules.insert(sequence, (rule, target));
-    }
-
-    pub(crate) fn unbind(&mut self, sequence: u64) {
-        self.rules.remove(&sequence);
-    }
-
-    pub(crate) fn route(&self, headers: Option<&Table>, out: &mut BindingTargets) {
-        let none = Table::new();
-        let headers = headers.unwrap_or(&none);
-        out.extend(
-            self.rules
-                .values()
-                .filter(|(rule, _)| rule.matches(headers))
-                .map(|(_, target)| *target),
-        );
-    }
 }
 
 #[cfg(test)]

@@ -59,7 +59,8 @@ pub(crate) enum RoutingTable {
     Direct(FxHashMap<Box<[u8]>, TargetSet>),
     Fanout(TargetSet),
     Topic(Box<TopicTrie>),
-    Headers(HeadersTable),
+    /// Allocated by the first binding, because every vhost has two such exchanges.
+    Headers(Option<Box<HeadersTable>>),
     ConsistentHash(Box<ConsistentHash>),
     ModulusHash(ModulusHash),
     Random(TargetSet),
@@ -76,7 +77,7 @@ impl RoutingTable {
                 Self::Fanout(TargetSet::default())
             }
             ExchangeKind::Topic => Self::Topic(Box::default()),
-            ExchangeKind::Headers => Self::Headers(HeadersTable::default()),
+            ExchangeKind::Headers => Self::Headers(None),
             ExchangeKind::ConsistentHash => {
                 let source = HashSource::parse(arguments).unwrap_or_default();
                 Self::ConsistentHash(Box::new(ConsistentHash::new(source)))
@@ -111,7 +112,9 @@ impl RoutingTable {
             Self::Topic(trie) => trie.bind(bound.key, bound.target),
             Self::Headers(table) => {
                 if let Ok(rule) = HeadersMatch::parse(bound.arguments) {
-                    table.bind(bound.sequence, rule, bound.target);
+                    table
+                        .get_or_insert_default()
+                        .bind(bound.sequence, rule, bound.target);
                 }
             }
             Self::ConsistentHash(ring) => ring.bind(bound.sequence, bound.key, bound.target),
@@ -137,7 +140,8 @@ impl RoutingTable {
                 targets.remove(bound.target);
             }
             Self::Topic(trie) => trie.unbind(bound.key, bound.target),
-            Self::Headers(table) => table.unbind(bound.sequence),
+            Self::Headers(None) => {}
+            Self::Headers(Some(table)) => table.unbind(bound.sequence),
             Self::ConsistentHash(ring) => ring.unbind(bound.sequence),
             Self::ModulusHash(ring) => ring.unbind(bound.name, bound.target),
         }
@@ -153,7 +157,8 @@ impl RoutingTable {
             }
             Self::Fanout(targets) => out.extend(targets.iter()),
             Self::Topic(trie) => trie.route(probe.key, out),
-            Self::Headers(table) => table.route(probe.message.headers(), out),
+            Self::Headers(None) => {}
+            Self::Headers(Some(table)) => table.route(probe.message.headers(), out),
             Self::ConsistentHash(ring) => out.extend(ring.pick(probe.key, probe.message)),
             Self::ModulusHash(ring) => out.extend(ring.pick(probe.key)),
             Self::Random(targets) => out.extend(targets.pick(probe.seed, |_| true)),
