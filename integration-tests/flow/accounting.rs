@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use integration_tests::http::Http;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, Login, Method, Properties, Publication,
-    QueueSpec, expect_soon,
+    QueueSpec, expect_soon, request,
 };
 use serde_json::json;
 
@@ -123,6 +123,65 @@ fn a_shovel_that_waits_for_a_full_queue_uses_up_no_delivery_limit() {
     moved.sort();
     assert_eq!(moved, ["a", "b", "c", "x", "y"]);
     expect_removed(&http, "source", "acked", 3);
+}
+
+/// Starts a broker whose queue `work` has one message and this operator policy.
+fn with_operator_policy(definition: &serde_json::Value) -> BrokerProcess {
+    let broker = BrokerProcess::start();
+    let (http, channel) = (broker.http(), broker.channel());
+    let policy = json!({"pattern": "^work$", "apply-to": "queues", "definition": definition});
+    http.put("/api/operator-policies/%2F/limit", &policy);
+    http.put("/api/users/link", &json!({"password": "pw", "tags": ""}));
+    let permissions = json!({"configure": ".*", "write": ".*", "read": ".*"});
+    http.put("/api/permissions/%2F/link", &permissions);
+    channel.declare(&QueueSpec::quorum("work"));
+    channel.put_all("work", ["a"]);
+    broker
+}
+
+/// Connects with the capability of links, as a user without tags.
+fn claim_to_be_link(broker: &BrokerProcess) -> Channel {
+    let mut login = Login::of("link", "pw");
+    login.capabilities = login.capabilities.with("sluicemq_uncounted_requeues", true);
+    Connection::open_as(broker.address(), &login).channel(1)
+}
+
+#[test]
+fn the_capability_of_links_covers_only_the_requeues_that_links_make() {
+    let broker = with_operator_policy(&json!({"delivery-limit": 2}));
+    for _ in 0..4 {
+        let link = claim_to_be_link(&broker);
+        link.get_soon("work");
+        link.send(&request::basic_nack(0, true, true));
+        link.get_soon("work");
+        link.close();
+    }
+    let client = claim_to_be_link(&broker);
+    client.send(&request::basic_reject(client.get_soon("work").tag, true));
+    client.requeue(&client.get_soon("work"));
+    client.get_soon("work");
+    client.call(&request::basic_recover(true));
+    expect_removed(&broker.http(), "work", "default_dead_letter_queue", 1);
+}
+
+#[test]
+fn no_client_lifts_the_consumer_timeout_of_an_operator_policy() {
+    let broker = with_operator_policy(&json!({"delivery-limit": 1, "consumer-timeout": 500}));
+    let asking = |name: &str| ConsumerSpec::of("work").argument(name, 3_600_000);
+    for (client, consumer) in [
+        (claim_to_be_link(&broker), ConsumerSpec::of("work")),
+        (
+            claim_to_be_link(&broker),
+            asking("x-quorum-consumer-timeout"),
+        ),
+        (broker.channel(), asking("x-consumer-timeout")),
+    ] {
+        client.consume(&consumer);
+        client.expect_delivery();
+        assert_eq!(client.expect_close().code, 406);
+    }
+    // The timeouts of the links have not counted.
+    broker.channel().expect_ready("work", 1);
 }
 
 #[test]

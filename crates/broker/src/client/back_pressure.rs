@@ -38,8 +38,8 @@ impl BackPressure {
         self.refused_at.store(clock::now().0, Ordering::Relaxed);
     }
 
-    /// Exempts all later requeues: the connection is a link's, or the broker is about to close it
-    /// for a reason of its own.
+    /// Exempts all later requeues: the connection is that of a link of this broker, or the broker
+    /// is about to close it for a reason of its own.
     pub(crate) fn exempt(&self) {
         self.is_exempt.store(true, Ordering::Relaxed);
     }

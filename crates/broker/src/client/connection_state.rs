@@ -99,6 +99,8 @@ pub(crate) struct ConnectionState {
     pub(crate) connected_at_ms: u64,
     /// Whether the client accepts `basic.cancel` from the broker.
     pub(crate) cancel_notify: bool,
+    /// Whether the client says that it is a shovel or a federation link. Any client can say so.
+    pub(crate) claims_to_be_link: bool,
     pub(crate) signals: Signals,
     /// The number of messages that were published on this connection and are not yet in their
     /// queues.
@@ -170,7 +172,9 @@ impl ConnectionState {
         let cancel_notify = capability(&options.client_properties, "consumer_cancel_notify");
         let back_pressure = BackPressure::default();
         // Links ask for it, because they hold a message for as long as its destination is blocked.
-        if capability(&options.client_properties, "sluicemq_uncounted_requeues") {
+        let claims_to_be_link =
+            capability(&options.client_properties, "sluicemq_uncounted_requeues");
+        if claims_to_be_link && (options.mechanism == INTERNAL_MECHANISM || options.is_operator()) {
             back_pressure.exempt();
         }
         Self {
@@ -178,6 +182,7 @@ impl ConnectionState {
             options,
             connected_at_ms,
             cancel_notify,
+            claims_to_be_link,
             signals: Signals::default(),
             write_holds: WriteHolds::default(),
             in_flight: AtomicU64::new(0),

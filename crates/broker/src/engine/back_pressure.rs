@@ -2,9 +2,14 @@
 //!
 //! A requeue or a close is classified on the channel's node, which knows whether it is blocking the
 //! client. A consumer timeout is decided by the queue's leader, so that is told in advance.
+//!
+//! Another broker's link holds messages for as long as its destination is blocked, and cannot prove
+//! that it is a link. So its claim covers only the ways in which links return messages: a close, a
+//! consumer timeout, and `basic.nack` with `multiple`.
 
-use broker_core::metadata::Feature;
+use broker_core::metadata::{Feature, QueueRecord};
 use broker_core::queue::ReturnCause;
+use broker_core::settings::TIME_MS_MAX;
 
 use super::Engine;
 use crate::client::connection_state::ConnectionState;
@@ -16,7 +21,11 @@ impl Engine {
         connection: &ConnectionState,
         cause: ReturnCause,
     ) -> ReturnCause {
-        if connection.is_under_back_pressure() {
+        let is_explicit = matches!(
+            cause,
+            ReturnCause::Nack | ReturnCause::Reject | ReturnCause::Recover
+        );
+        if connection.is_under_back_pressure() || connection.claims_to_be_link && !is_explicit {
             self.broker_cause_or(cause)
         } else {
             cause
@@ -32,12 +41,36 @@ impl Engine {
         }
     }
 
-    /// Tells the queues which of their deliveries are held by clients under back-pressure, or by
-    /// clients whose publishes are stalled.
+    /// Returns the timeout of a new consumer, or `None` for that of its queue. A link asks for the
+    /// longest. A client gets no more than the queue's operator policy allows.
+    pub(crate) fn consumer_timeout(
+        &self,
+        connection: &ConnectionState,
+        queue: &QueueRecord,
+        requested_ms: Option<u64>,
+    ) -> Option<u64> {
+        let is_link = connection.claims_to_be_link;
+        let is_waiting = is_link || connection.back_pressure.is_exempt();
+        let wanted_ms = requested_ms.or(is_waiting.then_some(TIME_MS_MAX))?;
+        // A timeout disconnects a link, which could delete such a queue with its messages.
+        let is_temporary = queue.auto_delete
+            || queue.exclusive_owner.is_some()
+            || queue.settings.expires_ms.is_some();
+        if connection.is_internal() || is_link && is_temporary {
+            return Some(wanted_ms);
+        }
+        let limit_ms = self.metadata.read().operator_consumer_timeout(queue);
+        Some(wanted_ms.min(limit_ms.unwrap_or(u64::MAX)))
+    }
+
+    /// Tells the queues which of their deliveries are held by clients under back-pressure, by
+    /// links, or by clients whose publishes are stalled.
     pub(crate) fn mark_blocked_consumers(&self) {
         let connections = self.context.connections.iter();
         let blocked = connections.filter(|own| {
-            own.has_in_flight() && own.back_pressure.check_stalled() || own.is_under_back_pressure()
+            own.has_in_flight() && own.back_pressure.check_stalled()
+                || own.is_under_back_pressure()
+                || own.claims_to_be_link
         });
         for connection in Vec::from_iter(blocked.map(|own| own.value().clone())) {
             let channels = connection.channels.lock().clone();
