@@ -90,6 +90,9 @@ fn describe_sources(loaded: &LoadedSettings, output: &mut String) {
         let severity = if finding.is_error { "error" } else { "warning" };
         line(output, format_args!("{severity}: {}", finding.text));
     }
+    if let Some(warning) = config_warnings::of_cluster(loaded) {
+        line(output, format_args!("warning: {warning}"));
+    }
     for warning in loaded.settings.unused_section_warnings() {
         line(output, format_args!("warning: {warning}"));
     }

@@ -5,8 +5,28 @@ use broker_core::value_checks::{check_federation_keys, max_age_warning};
 use broker_core::{Metadata, MetadataChange, Refusal, VhostName};
 use settings::{ConfLine, ConfOutcome, LoadedSettings, PolicyFiles};
 
+/// A shorter cluster secret is reported as weak. The manual's placeholder is one.
+const CLUSTER_SECRET_BYTES_MIN: usize = 16;
+
+/// Returns a warning if the cluster's secret is easy to guess.
+fn of_cluster_secret(secret: &str) -> Option<&'static str> {
+    (1..CLUSTER_SECRET_BYTES_MIN).contains(&secret.len()).then_some(
+        "cluster.secret is short, and whoever guesses it can act as a node; set it to the output \
+         of `openssl rand -hex 24`, the same on every node",
+    )
+}
+
+/// Like [`of_cluster_secret`], for a node that is part of a cluster.
+pub(crate) fn of_cluster(loaded: &LoadedSettings) -> Option<&'static str> {
+    let cluster = &loaded.settings.cluster;
+    of_cluster_secret(cluster.secret.reveal()).filter(|_| !cluster.nodes.is_empty())
+}
+
 /// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.
 pub(crate) fn log(loaded: &LoadedSettings) {
+    if let Some(warning) = of_cluster(loaded) {
+        tracing::warn!("{warning}");
+    }
     for detail in loaded.settings.unused_section_warnings() {
         tracing::warn!(detail, "ignoring the settings of an unused back end");
     }
@@ -142,6 +162,12 @@ fn of_max_age(vhost: &VhostName, policy: &PolicyForm) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_placeholder_for_the_cluster_secret_is_a_warning() {
+        assert!(of_cluster_secret("replace-me").is_some());
+        assert_eq!(of_cluster_secret("5f0c1d9e7a3b48c2a6e4d8b0"), None);
+    }
 
     #[test]
     fn a_max_age_of_zero_in_a_policy_file_is_a_warning() {

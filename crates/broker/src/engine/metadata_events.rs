@@ -12,6 +12,9 @@ use broker_core::{Refusal, VhostName};
 use super::{Engine, delayed};
 use crate::queue::Queue;
 
+/// The most arguments of one declaration that are logged by name.
+const ARGUMENTS_LOGGED_MAX: usize = 10;
+
 impl Engine {
     /// Handles the events that a committed metadata change has produced.
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
@@ -23,14 +26,8 @@ impl Engine {
                     record,
                     created: true,
                 } => {
-                    for argument in unknown_arguments::of_queue(record) {
-                        log_unknown_argument(
-                            &record.vhost,
-                            "queue",
-                            record.name.as_str(),
-                            &argument,
-                        );
-                    }
+                    let unknown = unknown_arguments::of_queue(record);
+                    log_unknown_arguments(&record.vhost, "queue", record.name.as_str(), &unknown);
                     // This starts the queue's expiry timer (`x-expires`).
                     self.activate_queue(&self.add_declared_queue(self.new_queue(record)));
                     self.retry_dead_letters(&record.vhost);
@@ -65,14 +62,13 @@ impl Engine {
                     record,
                     created: true,
                 } => {
-                    for argument in unknown_arguments::of_exchange(record) {
-                        log_unknown_argument(
-                            &record.vhost,
-                            "exchange",
-                            record.name.as_str(),
-                            &argument,
-                        );
-                    }
+                    let unknown = unknown_arguments::of_exchange(record);
+                    log_unknown_arguments(
+                        &record.vhost,
+                        "exchange",
+                        record.name.as_str(),
+                        &unknown,
+                    );
                     if let Some(store) = delayed::store(self, record) {
                         self.activate_queue(&self.add_declared_queue(store));
                     }
@@ -132,9 +128,7 @@ impl Engine {
                 .has_logged_ignored_arguments
                 .swap(true, Ordering::Relaxed)
         {
-            for argument in ignored {
-                log_unknown_argument(&record.vhost, "queue", record.name.as_str(), argument);
-            }
+            log_unknown_arguments(&record.vhost, "queue", record.name.as_str(), ignored);
         }
     }
 
@@ -194,7 +188,13 @@ impl Engine {
     }
 }
 
-fn log_unknown_argument(vhost: &VhostName, kind: &str, name: &str, argument: &UnknownArgument) {
-    tracing::warn!(%vhost, kind, name, argument = argument.name,
-        "an argument of a declaration has no effect; {}", argument.next_step());
+fn log_unknown_arguments(vhost: &VhostName, kind: &str, name: &str, arguments: &[UnknownArgument]) {
+    for argument in arguments.iter().take(ARGUMENTS_LOGGED_MAX) {
+        tracing::warn!(%vhost, kind, name, argument = argument.name,
+            "an argument of a declaration has no effect; {}", argument.next_step());
+    }
+    if arguments.len() > ARGUMENTS_LOGGED_MAX {
+        tracing::warn!(%vhost, kind, name, count = arguments.len() - ARGUMENTS_LOGGED_MAX,
+            "further arguments of a declaration have no effect; correct the declaration");
+    }
 }

@@ -30,7 +30,7 @@ pub(super) fn paths() -> RouteTable {
 /// The interval of keep-alive comments, which stop proxies from closing an idle stream.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How often an idle stream checks that its user still exists.
+/// How often an idle stream checks that its user still exists and has the same password.
 const USER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the login of an external user is repeated.
@@ -43,6 +43,8 @@ struct EventStream {
     /// The credentials of an external user.
     login: Option<Login>,
     logged_in_at: Instant,
+    /// The stream ends when this changes.
+    password_hash: Option<Box<str>>,
     prefix: String,
     listener: EventListener,
     shutdown: CancellationToken,
@@ -63,6 +65,7 @@ async fn events(
     };
     let listening = EventStream {
         _place: place,
+        password_hash: password_hash_of(&api, &caller),
         listener: api.broker().subscribe_events(),
         api,
         login: login.filter(|_| !caller.is_internal()),
@@ -98,6 +101,9 @@ impl EventStream {
             if !self.caller.refresh(&self.api.broker().metadata()) {
                 return None;
             }
+            if password_hash_of(&self.api, &self.caller) != self.password_hash {
+                return None;
+            }
             let Some(received) = received else { continue };
             match received {
                 ReceivedEvent::Event(event) if self.is_for_caller(&event) => {
@@ -130,6 +136,15 @@ impl EventStream {
                     .can_see_vhost(&self.api.broker().metadata(), vhost),
             }
     }
+}
+
+/// Returns the current password hash of a caller that the internal back end has accepted.
+fn password_hash_of(api: &Api, caller: &Caller) -> Option<Box<str>> {
+    if caller.is_operator || !caller.is_internal() {
+        return None;
+    }
+    let metadata = api.broker().metadata();
+    Some(metadata.user(&caller.user)?.password_hash.clone())
 }
 
 /// Returns whether the event concerns a connection that the caller's list of connections leaves out.

@@ -83,6 +83,25 @@ async fn events_need_a_login() {
 async fn a_stream_ends_when_its_user_is_deleted() {
     let server = TestServer::start().await;
     let other = server.add_user("other", "administrator").await;
+    expect_end(&server, async || {
+        other.remove("/api/users/guest").await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_the_password_of_its_user_changes() {
+    let server = TestServer::start().await;
+    expect_end(&server, async || {
+        let body = json!({"password": "another", "tags": "administrator"});
+        let changed = server.admin().put("/api/users/guest", body).await;
+        changed.expect_status(204);
+    })
+    .await;
+}
+
+/// Opens a stream as `guest`, and waits until `cause` has ended it.
+async fn expect_end(server: &TestServer, cause: impl AsyncFnOnce()) {
     let mut stream = TcpStream::connect(server.api).await.expect("a connection");
     let request = "GET /api/events HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\
                    authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n\r\n";
@@ -93,7 +112,7 @@ async fn a_stream_ends_when_its_user_is_deleted() {
     let mut lines = BufReader::new(stream).lines();
     let status = lines.next_line().await.expect("a line");
     assert_eq!(status.as_deref(), Some("HTTP/1.1 200 OK"));
-    other.remove("/api/users/guest").await;
+    cause().await;
     let end = async { while lines.next_line().await.expect("a line").is_some() {} };
     let patience = std::time::Duration::from_secs(30);
     tokio::time::timeout(patience, end)
