@@ -531,13 +531,13 @@ quorum:
   # virtual host: those that exceed delivery_limit without a dead-letter exchange, and at-most-once
   # dead letters that reach no queue. With false they are dropped, as in RabbitMQ. Scope: shared.
   default_dead_letter_queue: true
-  # The size of the messages that one such queue keeps. Beyond it, the oldest are dropped.
+  # The size of the messages that one such queue keeps. Beyond it, its largest sources lose some.
   # Scope: shared.
   default_dead_letter_queue_max_size: 64MiB
   # How long such a queue keeps a message. Scope: shared.
   default_dead_letter_queue_max_age: 7d
   # The size of the messages that these queues keep together. Beyond it, the largest queues drop
-  # their oldest messages. Scope: shared.
+  # messages in the same way. Scope: shared.
   default_dead_letter_queue_max_total_size: 1GiB
   # Which requeued messages wait before they are delivered again: disabled, all, failed (reject,
   # lost connection) or returned (all others). Scope: shared.

@@ -38,6 +38,29 @@ fn every_node_shows_the_balance_and_the_dead_letter_outlives_the_leader() {
 }
 
 #[test]
+fn a_new_leader_of_the_default_queue_drops_from_its_largest_source() {
+    let (mut cluster, _) =
+        start_without_retries(&["quorum.default_dead_letter_queue_max_size=25kB"]);
+    let worker = cluster.channel(1);
+    worker.declare(&QueueSpec::quorum(DEFAULT_QUEUE));
+    worker.requeue(&worker.get_soon("work"));
+    worker.expect_ready(DEFAULT_QUEUE, 1);
+    worker.delete("work");
+    let large = "x".repeat(10_000);
+    worker.put_all(DEFAULT_QUEUE, [&large; 2]);
+    let leader = cluster.leader(DEFAULT_QUEUE, 1);
+    let [survivor, _] = others(leader);
+    cluster.kill(leader);
+    expect_soon("a new leader", &true, || {
+        cluster.leader(DEFAULT_QUEUE, survivor) != leader
+    });
+    let channel = cluster.channel(survivor);
+    channel.put_all(DEFAULT_QUEUE, [&large; 3]);
+    channel.expect_ready(DEFAULT_QUEUE, 3);
+    assert_eq!(channel.get_soon(DEFAULT_QUEUE).text(), "a");
+}
+
+#[test]
 fn a_stop_and_a_drain_of_the_consumers_node_use_up_no_delivery_limit() {
     let (mut cluster, leader) = start_without_retries(&[]);
     let [stopped, drained] = others(leader);

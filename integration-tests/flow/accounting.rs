@@ -242,6 +242,56 @@ fn the_default_queue_drops_its_oldest_messages_at_its_size_and_age() {
 }
 
 #[test]
+fn the_default_queue_drops_from_its_largest_source_also_after_a_restart() {
+    let mut broker = BrokerProcess::start_with(&["quorum.default_dead_letter_queue_max_size=25kB"]);
+    let channel = broker.channel();
+    channel.declare(&without_retries("payments"));
+    channel.put_all("payments", ["p"]);
+    channel.requeue(&channel.get_soon("payments"));
+    expect_removed(&broker.http(), "payments", "default_dead_letter_queue", 1);
+    // Otherwise the crash could make it send the dead letter again.
+    channel.delete("payments");
+    broker.kill9();
+    broker.restart();
+    let (http, channel) = (broker.http(), broker.channel());
+    exhaust(&channel, 5);
+    expect_removed(&http, DEFAULT_QUEUE, "maxlen", 3);
+    // A publisher cannot charge its messages to another source.
+    let forged = Properties::persistent().header("x-last-death-queue", "payments");
+    let message = Publication::to_queue(DEFAULT_QUEUE, vec![9; 14_000]);
+    assert!(channel.publish_confirmed(&message.with(forged)));
+    expect_removed(&http, DEFAULT_QUEUE, "maxlen", 4);
+    let kept = std::iter::from_fn(|| channel.take(DEFAULT_QUEUE));
+    assert_eq!(
+        Vec::from_iter(kept.map(|message| message.body[0])),
+        [b'p', 4, 9]
+    );
+}
+
+#[test]
+fn only_direct_publishes_to_the_default_queue_count_towards_max_disk() {
+    let broker = BrokerProcess::start();
+    let (http, channel) = (broker.http(), broker.channel());
+    http.put("/api/vhost-limits/%2F/max-disk", &json!({"value": 100_000}));
+    exhaust(&channel, 15);
+    channel.expect_ready(DEFAULT_QUEUE, 15);
+    channel.put_all("work", ["late"]);
+    assert!(channel.publish_confirmed(&Publication::to_queue(DEFAULT_QUEUE, vec![0; 200_000])));
+    expect_soon("max-disk is reached", &json!(true), || {
+        http.get("/api/nodes")[0]["usage"]["vhosts"]["/"]["disk"]["reached"].clone()
+    });
+    let publisher = broker.channel();
+    publisher.confirm_select();
+    publisher.put(DEFAULT_QUEUE, "held");
+    publisher.connection().wait_for(0, &["connection.blocked"]);
+    // Dead letters still pass.
+    channel.requeue(&channel.get_soon("work"));
+    expect_removed(&http, "work", "default_dead_letter_queue", 16);
+    channel.purge(DEFAULT_QUEUE);
+    assert_eq!(channel.get_soon(DEFAULT_QUEUE).text(), "held");
+}
+
+#[test]
 fn the_total_size_of_the_default_queues_cuts_the_largest_one() {
     let setting = "quorum.default_dead_letter_queue_max_total_size=55kB";
     let broker = BrokerProcess::start_with(&[setting]);

@@ -6,12 +6,14 @@
 mod attempts;
 mod default_queue;
 mod history;
+mod sources;
 
 use serde::{Deserialize, Serialize};
 
 pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX};
 pub use default_queue::{DEFAULT_DEAD_LETTER_QUEUE, DefaultQueueLimits};
 pub use history::{Death, history_bytes, is_cycle, record_death};
+pub use sources::{Source, SourceIndex};
 
 /// Why a message was dead-lettered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

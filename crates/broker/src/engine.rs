@@ -26,6 +26,7 @@ pub(crate) mod dead_letter;
 mod dead_letter_outcome;
 pub(crate) mod deadlines;
 mod default_dead_letters;
+mod default_queue_limits;
 mod deferred;
 pub(crate) mod delayed;
 mod delivery_memory;
@@ -69,6 +70,7 @@ use storage::Storage;
 use self::apply_pool::ApplyPool;
 use self::backup_source::BackupSource;
 use self::default_dead_letters::WaitingDeadLetters;
+use self::default_queue_limits::DefaultQueueScans;
 use self::direct_reply::DirectReplies;
 use self::hooks::{ClusterHandles, ClusterHooks};
 use self::maintenance::Maintenance;
@@ -135,6 +137,7 @@ pub(crate) struct Engine {
     pub(crate) apply_pool: OnceLock<ApplyPool>,
     streams: Streams,
     waiting_dead_letters: WaitingDeadLetters,
+    default_queue_scans: DefaultQueueScans,
     pub(crate) weak_engine: Weak<Self>,
     /// This node has applied the declaration of every queue with a lower id. Such a queue is either
     /// live or deleted.
@@ -185,6 +188,7 @@ impl Engine {
             apply_pool: OnceLock::new(),
             streams: Streams::default(),
             waiting_dead_letters: WaitingDeadLetters::default(),
+            default_queue_scans: DefaultQueueScans::default(),
             weak_engine: weak_engine.clone(),
             known_queues_below: AtomicU64::new(0),
             id_counter: AtomicU64::new(first_id),

@@ -10,7 +10,11 @@ use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
 /// The name of the default dead-letter queue.
 pub const DEFAULT_DEAD_LETTER_QUEUE: &str = "sluicemq.dead-letters";
 
-/// How much the default dead-letter queues keep. Beyond a limit, the oldest messages are dropped.
+/// The least that a queue accepts beyond its size while the sources of its messages are being read.
+const MARGIN_BYTES_MIN: u64 = 64 << 20;
+
+/// How much the default dead-letter queues keep. Beyond a size, the oldest messages of the largest
+/// sources are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DefaultQueueLimits {
@@ -42,6 +46,7 @@ impl DefaultQueueLimits {
     pub(crate) fn queue_settings(&self, defaults: &QuorumDefaults) -> QueueSettings {
         QueueSettings {
             max_length_bytes: Some(self.queue_bytes_max()),
+            margin_bytes: self.queue_bytes_max().max(MARGIN_BYTES_MIN),
             message_ttl_ms: Some(self.max_age_ms),
             delivery_limit: None,
             delayed_retry: None,
@@ -50,25 +55,25 @@ impl DefaultQueueLimits {
         }
     }
 
-    /// Returns whether this many queues can exceed the total.
-    pub fn may_exceed_total(&self, queues: usize) -> bool {
-        self.queue_bytes_max().saturating_mul(queues as u64) > self.total_max_bytes
-    }
-
     /// Returns the size that the largest queues must be cut to, if queues of these sizes exceed the
     /// total. Cutting the largest keeps one virtual host from displacing another's messages.
-    pub fn share_of_total(&self, mut sizes: Vec<u64>) -> Option<u64> {
-        sizes.sort_unstable();
-        let (mut left, count) = (self.total_max_bytes, sizes.len());
-        for (smaller, size) in sizes.into_iter().enumerate() {
-            let share = left / (count - smaller) as u64;
-            if size > share {
-                return Some(share);
-            }
-            left -= size;
-        }
-        None
+    pub fn share_of_total(&self, sizes: Vec<u64>) -> Option<u64> {
+        fair_share(self.total_max_bytes, sizes)
     }
+}
+
+/// Returns what the largest of `sizes` must be cut to, if their sum exceeds `total`.
+pub(super) fn fair_share(total: u64, mut sizes: Vec<u64>) -> Option<u64> {
+    sizes.sort_unstable();
+    let (mut left, count) = (total, sizes.len());
+    for (smaller, size) in sizes.into_iter().enumerate() {
+        let share = left / (count - smaller) as u64;
+        if size > share {
+            return Some(share);
+        }
+        left -= size;
+    }
+    None
 }
 
 #[cfg(test)]

@@ -185,26 +185,4 @@ impl Engine {
         }
         missing
     }
-
-    /// Cuts the default dead-letter queues that this node leads, if all of them together are too
-    /// large. `size_of` returns the bytes in a queue, wherever it is led.
-    pub(crate) fn enforce_default_queue_total(&self, size_of: impl Fn(&Queue) -> u64) {
-        let metadata = self.metadata.read();
-        let limits = metadata.defaults().default_dead_letter_queues;
-        if !limits.may_exceed_total(metadata.default_dead_letter_queues().len()) {
-            return;
-        }
-        let ids = Vec::from_iter(metadata.default_dead_letter_queues());
-        drop(metadata);
-        let queues = Vec::from_iter(ids.into_iter().filter_map(|id| self.context.queue(id)));
-        let sizes = Vec::from_iter(queues.iter().map(|queue| size_of(queue)));
-        let Some(share) = limits.share_of_total(sizes.clone()) else {
-            return;
-        };
-        for (queue, _) in queues.iter().zip(sizes).filter(|(_, size)| *size > share) {
-            self.with_queue(queue, |deferred| {
-                queue.trim_to(&self.context, share, deferred)
-            });
-        }
-    }
 }

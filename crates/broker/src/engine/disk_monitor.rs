@@ -58,10 +58,10 @@ fn pools_for(queue: &Queue, status: &DiskStatus) -> DiskPools {
 }
 
 /// Returns the bytes that a limit counts for a queue, or `None` if such a queue has no messages of
-/// that kind. A default dead-letter queue has limits of its own, and must block no publisher.
+/// that kind. In a default dead-letter queue, only what clients have published is measured.
 fn counted_bytes(scope: &DiskScope, queue: &Queue, bytes: QueueDiskBytes) -> Option<u64> {
     match scope {
-        _ if queue.is_default_dead_letter_queue => None,
+        _ if queue.is_default_dead_letter_queue && bytes.store == 0 => None,
         DiskScope::Store => queue.driver.group().map(|_| bytes.store),
         DiskScope::Temp => (queue.kind == QueueKind::Classic).then_some(bytes.temp),
         DiskScope::Vhost(_) => Some(bytes.store + bytes.temp),
@@ -139,7 +139,12 @@ impl Engine {
     fn measure_queues(&self) -> MeasuredQueues {
         let mut measured = MeasuredQueues::new();
         for queue in self.stored_queues() {
-            let bytes = queue.refresh_disk_charge(&self.context);
+            let mut bytes = queue.refresh_disk_charge(&self.context);
+            // Its dead letters have limits of their own, and must block no publisher.
+            if queue.is_default_dead_letter_queue {
+                bytes.store = self.default_queue_scans.published_bytes(queue.id);
+                bytes.temp = 0;
+            }
             let of_vhost = measured.entry(queue.vhost.clone()).or_default();
             of_vhost.push((queue, bytes));
         }

@@ -32,19 +32,19 @@ impl Queue {
         }
     }
 
-    /// Drops the oldest messages until the ready ones have at most `bytes_max`.
-    pub(crate) fn trim_to(
+    /// Drops these messages in order, while the waiting ones have more than `bytes_max`.
+    pub(crate) fn drop_above(
         self: &Arc<Self>,
         context: &QueueContext,
         bytes_max: u64,
+        entries: &[EntryId],
         deferred: &mut Deferred,
     ) {
-        let mut has_more = true;
-        while std::mem::take(&mut has_more) {
-            self.with_machine(context, deferred, |machine, _, effects| {
-                has_more = machine.trim_to(bytes_max, effects);
-            });
-        }
+        self.with_machine(context, deferred, |machine, _, effects| {
+            for id in entries {
+                machine.drop_above(bytes_max, *id, effects);
+            }
+        });
     }
 
     /// Marks the queue as deleted, drops its messages and cancels its consumers.

@@ -1,4 +1,4 @@
-//! Creates the default dead-letter queues on first use, and keeps them within their total size.
+//! Creates the default dead-letter queues on first use, and keeps them within their sizes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -64,9 +64,9 @@ impl Node {
         Ok(())
     }
 
-    /// Keeps all default dead-letter queues together within their limit.
+    /// Keeps each default dead-letter queue, and all of them together, within their sizes.
     pub(crate) fn enforce_default_queue_limits(&self) {
-        self.engine.enforce_default_queue_total(|queue| {
+        self.engine.enforce_default_queue_limits(|queue| {
             // A local replica is more recent than the leader's report, but there may be none.
             let replication = self.replication.as_ref();
             let reported = replication.and_then(|own| own.stats_from_leader(queue));
