@@ -165,22 +165,16 @@ fn the_capability_of_links_covers_only_the_requeues_that_links_make() {
 }
 
 #[test]
-fn no_client_lifts_the_consumer_timeout_of_an_operator_policy() {
-    let broker = with_operator_policy(&json!({"delivery-limit": 1, "consumer-timeout": 500}));
-    let asking = |name: &str| ConsumerSpec::of("work").argument(name, 3_600_000);
-    for (client, consumer) in [
-        (claim_to_be_link(&broker), ConsumerSpec::of("work")),
-        (
-            claim_to_be_link(&broker),
-            asking("x-quorum-consumer-timeout"),
-        ),
-        (broker.channel(), asking("x-consumer-timeout")),
-    ] {
-        client.consume(&consumer);
-        client.expect_delivery();
-        assert_eq!(client.expect_close().code, 406);
-    }
-    // The timeouts of the links have not counted.
+fn the_capability_of_links_does_not_lift_the_consumer_timeout() {
+    let broker = with_operator_policy(&json!({"delivery-limit": 0}));
+    broker
+        .http()
+        .add_policy("work", &json!({"consumer-timeout": 500}));
+    let link = claim_to_be_link(&broker);
+    link.consume(&ConsumerSpec::of("work"));
+    link.expect_delivery();
+    assert_eq!(link.expect_close().code, 406);
+    // The timeout has not counted.
     broker.channel().expect_ready("work", 1);
 }
 

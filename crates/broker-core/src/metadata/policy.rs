@@ -17,7 +17,7 @@ use crate::policy::{
 };
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
-use crate::setting_table::rows::{CONSUMER_TIMEOUT, GROUP_MAX_UNACKED};
+use crate::setting_table::rows::GROUP_MAX_UNACKED;
 use crate::settings::{QueueKind, QueueSettings};
 
 impl Metadata {
@@ -50,15 +50,6 @@ impl Metadata {
             merged.remove(GROUP_MAX_UNACKED.key);
         }
         merged
-    }
-
-    /// Returns the consumer timeout in a queue's operator policy, unless the queue ignores timeouts.
-    pub fn operator_consumer_timeout(&self, record: &QueueRecord) -> Option<u64> {
-        record.settings.consumer_timeout_ms?;
-        let policy = self
-            .settings_inputs(self.vhosts.get(&record.vhost)?, record)
-            .operator?;
-        u64::try_from(policy.definition.get(CONSUMER_TIMEOUT.key)?.as_integer()?).ok()
     }
 
     /// Returns the values that are set for a queue, but are not in effect.

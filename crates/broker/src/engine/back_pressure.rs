@@ -7,9 +7,8 @@
 //! that it is a link. So its claim covers only the ways in which links return messages: a close, a
 //! consumer timeout, and `basic.nack` with `multiple`.
 
-use broker_core::metadata::{Feature, QueueRecord};
+use broker_core::metadata::Feature;
 use broker_core::queue::ReturnCause;
-use broker_core::settings::TIME_MS_MAX;
 
 use super::Engine;
 use crate::client::connection_state::ConnectionState;
@@ -39,28 +38,6 @@ impl Engine {
         } else {
             cause
         }
-    }
-
-    /// Returns the timeout of a new consumer, or `None` for that of its queue. A link asks for the
-    /// longest. A client gets no more than the queue's operator policy allows.
-    pub(crate) fn consumer_timeout(
-        &self,
-        connection: &ConnectionState,
-        queue: &QueueRecord,
-        requested_ms: Option<u64>,
-    ) -> Option<u64> {
-        let is_link = connection.claims_to_be_link;
-        let is_waiting = is_link || connection.back_pressure.is_exempt();
-        let wanted_ms = requested_ms.or(is_waiting.then_some(TIME_MS_MAX))?;
-        // A timeout disconnects a link, which could delete such a queue with its messages.
-        let is_temporary = queue.auto_delete
-            || queue.exclusive_owner.is_some()
-            || queue.settings.expires_ms.is_some();
-        if connection.is_internal() || is_link && is_temporary {
-            return Some(wanted_ms);
-        }
-        let limit_ms = self.metadata.read().operator_consumer_timeout(queue);
-        Some(wanted_ms.min(limit_ms.unwrap_or(u64::MAX)))
     }
 
     /// Tells the queues which of their deliveries are held by clients under back-pressure, by
