@@ -1,8 +1,6 @@
 //! Sets and removes permissions and topic permissions. The crate's `permission` module evaluates
 //! them.
 
-use std::collections::BTreeMap;
-
 use super::event::MetadataEvent;
 use super::record::{PermissionRecord, TopicPermissionRecord};
 use super::{Metadata, UserPermissions};
@@ -158,12 +156,16 @@ impl Metadata {
         exchange: &ExchangeName,
         events: &mut Vec<MetadataEvent>,
     ) {
-        let has_one = |(_, own): &(&UserName, &BTreeMap<VhostName, UserPermissions>)| {
-            own.get(vhost)
-                .is_some_and(|own| own.topics.contains_key(exchange))
+        let has_one = |user: &&UserName| {
+            let held = self.permissions.get(*user).and_then(|own| own.get(vhost));
+            held.is_some_and(|held| held.topics.contains_key(exchange))
         };
-        let users = self.permissions.iter().filter(has_one);
-        let users: Vec<UserName> = users.map(|(user, _)| user.clone()).collect();
+        let users = self
+            .vhosts
+            .get(vhost)
+            .into_iter()
+            .flat_map(|own| &own.users);
+        let users: Vec<UserName> = users.filter(has_one).cloned().collect();
         for user in users {
             // This cannot fail, because both the user and the vhost exist.
             let _ = self.clear_topic_permission(&user, vhost, Some(exchange), events);
@@ -199,6 +201,9 @@ impl Metadata {
     }
 
     fn permissions_mut(&mut self, user: &UserName, vhost: &VhostName) -> &mut UserPermissions {
+        if let Some(own) = self.vhosts.get_mut(vhost) {
+            own.users.insert(user.clone());
+        }
         self.permissions
             .entry(user.clone())
             .or_default()
@@ -213,6 +218,9 @@ impl Metadata {
         let is_empty = |held: &UserPermissions| held.record.is_none() && held.topics.is_empty();
         if vhosts.get(vhost).is_some_and(is_empty) {
             vhosts.remove(vhost);
+            if let Some(own) = self.vhosts.get_mut(vhost) {
+                own.users.remove(user);
+            }
         }
         if vhosts.is_empty() {
             self.permissions.remove(user);

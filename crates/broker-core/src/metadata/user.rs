@@ -102,7 +102,16 @@ impl Metadata {
             return;
         }
         self.last_user_deleted |= self.users.is_empty();
-        self.permissions.remove(user);
+        for vhost in self
+            .permissions
+            .remove(user)
+            .unwrap_or_default()
+            .into_keys()
+        {
+            if let Some(own) = self.vhosts.get_mut(&vhost) {
+                own.users.remove(user);
+            }
+        }
         self.permission_version += 1;
         events.push(MetadataEvent::UserDeleted { user: user.clone() });
     }

@@ -135,7 +135,9 @@ impl Engine {
     /// Drops the state that the node keeps for a deleted vhost, and closes its connections. Its
     /// queues and exchanges have already been deleted.
     fn forget_vhost(&self, vhost: &VhostName) {
-        self.context.firehose.update(&self.metadata.read());
+        if self.context.firehose.is_tracing(vhost) {
+            self.context.firehose.update(&self.metadata.read());
+        }
         self.context.flow.memory.remove_vhost(vhost);
         for session in &self.context.connections {
             if session.options.vhost == *vhost {
