@@ -200,3 +200,19 @@ fn memory_stays_bounded_while_clients_of_every_kind_ignore_everything() {
     control.sync();
     assert_eq!(control.ready("q"), 2, "nothing came in above the capacity");
 }
+
+#[test]
+fn a_declaration_logs_only_some_of_its_unknown_arguments() {
+    let broker = BrokerProcess::start();
+    let queue = (0..50).fold(QueueSpec::durable("q"), |queue, number| {
+        queue.argument(&format!("x-unknown-{number}"), 1)
+    });
+    broker.channel().declare(&queue);
+    let log = broker.stderr_tail();
+    assert_eq!(
+        log.matches("an argument of a declaration").count(),
+        10,
+        "{log}"
+    );
+    assert!(log.contains("further arguments of a declaration"), "{log}");
+}
