@@ -28,6 +28,7 @@ pub mod link_keys;
 mod message_view;
 pub mod metadata;
 pub mod names;
+pub mod object_memory;
 pub mod pattern;
 pub mod permission;
 pub mod policy;

@@ -33,6 +33,7 @@ mod groups;
 mod initial;
 mod limits;
 mod nodes;
+mod object_usage;
 mod parameter;
 mod pattern_cost;
 mod permission;
@@ -146,6 +147,8 @@ pub struct Metadata {
     exchange_count: usize,
     /// The number of bindings in all vhosts.
     binding_count: usize,
+    /// The estimated memory of the queues, exchanges and bindings in all vhosts.
+    topology_bytes: u64,
     /// The id of the next queue or delay store.
     next_queue_id: u64,
     /// The sequence number of the next binding.

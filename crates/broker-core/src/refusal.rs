@@ -21,6 +21,7 @@ pub use stream::StreamError;
 
 use crate::ids::NodeId;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
+use crate::object_memory::ObjectKind;
 use crate::settings::QueueKind;
 
 /// The result of an operation that may be refused.
@@ -511,6 +512,22 @@ pub enum Refusal {
         "access to exchange 'amq.rabbitmq.event' needs the tag 'monitoring' or 'administrator', or the setting audit.event_exchange_for_all_users; refused for user '{user}'"
     )]
     EventExchangeRestricted { user: UserName },
+
+    // --- The memory of objects. ---
+    /// The vhost's objects have used up their part of this node's memory. The `count` objects of
+    /// the kind `largest` take the most.
+    #[error(
+        "cannot add another {}: object memory limit ({limit_bytes} bytes) of vhost '{vhost}' is reached, mainly by {count} {}s; remove unused ones or raise memory.high_watermark",
+        kind.name(),
+        largest.name()
+    )]
+    ObjectMemoryLimit {
+        kind: ObjectKind,
+        vhost: VhostName,
+        limit_bytes: u64,
+        largest: ObjectKind,
+        count: u64,
+    },
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ mod links;
 mod maintenance;
 mod messages;
 mod nodes;
+mod object_memory;
 mod peer_query;
 mod queue;
 mod queue_sample;
@@ -50,6 +51,7 @@ pub use self::flow::{
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::{LossConsent, NodeMembershipError};
+pub use self::object_memory::{ObjectMemoryView, ObjectOwner};
 pub use self::queue::{LocalQueue, QueueIdRange, QueueView, persistent};
 pub use self::queue_sample::{QueueLeader, QueueSample};
 pub use self::queue_scan::QueueScan;

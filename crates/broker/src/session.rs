@@ -14,6 +14,7 @@ pub(crate) mod external;
 pub(crate) mod incoming_body;
 mod limits;
 pub(crate) mod node;
+mod object_limit;
 mod queue_access;
 mod stream_access;
 mod stream_consumer;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use broker_core::grants::AccessRequest;
 use broker_core::metadata::ConnectionId;
+use broker_core::object_memory::{ObjectKind, sizes};
 use broker_core::queue::{ChannelId, ReturnCause};
 use broker_core::{Refusal, UserName, VhostName};
 use parking_lot::Mutex;
@@ -82,10 +84,13 @@ impl Session {
     /// Opens a channel.
     ///
     /// # Errors
-    /// A channel limit of the user or the vhost is reached.
+    /// A channel limit of the user or the vhost is reached, or the object memory limit.
     pub fn open_channel(&self, number: u16) -> Result<Channel, Refusal> {
         let context = self.node.context();
         self.node.check_channel_limit(&self.state)?;
+        let charge =
+            self.node
+                .charge_object(&self.state, ObjectKind::Channel, sizes::CHANNEL_BYTES)?;
         let id = ChannelId(self.node.engine.next_id());
         let bounds = context.flow.options.bounds;
         let channel = Arc::new(ChannelState::new(id, number, self.state.clone(), bounds));
@@ -102,7 +107,7 @@ impl Session {
             context.stats.traffic.channel_opened();
         }
         channel.publish_opened(&context.stats);
-        let mut channel = Channel::new(self.node.clone(), channel);
+        let mut channel = Channel::new(self.node.clone(), channel, charge);
         if let Some(external) = &*self.external.lock() {
             channel.set_external_user(&external.user);
         }

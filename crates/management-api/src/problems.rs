@@ -36,7 +36,7 @@ pub struct Problem {
     /// `disk-saturated`, `replica-differs`, `clock-differs`, `files-superseded`,
     /// `files-await-consent`, `files-drift`.
     /// For all unavailable replica groups together: `no-majority`.
-    /// For a virtual host: `vhost-disk-limit`. For a queue: `publishers-refused`,
+    /// For a virtual host: `vhost-disk-limit`, `object-memory`. For a queue: `publishers-refused`,
     /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,
     /// `poison-loop`, `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`.
     /// For a delayed exchange: `messages-dropped`. For a shovel or a federation link: `link-down`.

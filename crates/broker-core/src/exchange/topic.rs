@@ -172,6 +172,11 @@ impl TopicTrie {
         walk.finish(out);
     }
 
+    /// Returns the number of words that are stored, which is that of the nodes below the root.
+    pub(crate) fn word_count(&self) -> usize {
+        self.nodes.len() - self.free.len() - 1
+    }
+
     fn node(&self, at: NodeIndex) -> &TrieNode {
         &self.nodes[at as usize]
     }

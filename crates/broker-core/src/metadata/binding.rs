@@ -48,7 +48,7 @@ impl<'a> BindingRequest<'a> {
         }
     }
 
-    fn binding(&self) -> Arc<Binding> {
+    pub(super) fn binding(&self) -> Arc<Binding> {
         let mut arguments = self.arguments.clone();
         arguments.sort();
         Arc::new(Binding {
@@ -121,6 +121,7 @@ impl Metadata {
             into.put_binding(source, target, binding.clone(), sequence);
             self.next_binding_sequence += 1;
             self.binding_count += 1;
+            self.update_topology_bytes(vhost);
         }
         events.push(MetadataEvent::Bound {
             vhost: vhost.clone(),

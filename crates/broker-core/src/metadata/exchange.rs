@@ -155,6 +155,7 @@ impl Metadata {
         let record = Arc::new(with_policy(record, into));
         into.put_exchange(record.clone());
         self.exchange_count += 1;
+        self.update_topology_bytes(&record.vhost);
         events.push(MetadataEvent::ExchangeDeclared {
             record,
             created: true,
@@ -228,6 +229,7 @@ impl Metadata {
             self.exchange_count -= 1;
             self.binding_count -= gone.len();
             let emptied = emptied_sources(from, &gone);
+            self.update_topology_bytes(vhost);
             push_unbound_events(vhost, gone, events);
             let record = exchange.record().clone();
             events.push(MetadataEvent::ExchangeDeleted { record, auto });
@@ -262,6 +264,7 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) {
         self.binding_count -= gone.len();
+        self.update_topology_bytes(vhost);
         push_unbound_events(vhost, gone, events);
     }
 }

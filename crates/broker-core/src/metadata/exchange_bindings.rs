@@ -12,6 +12,7 @@ use rustc_hash::FxHashMap;
 use super::record::{Binding, ExchangeRecord};
 use crate::exchange::ExchangeKind;
 use crate::exchange::table::{BindingTarget, ExchangeSlot, RoutingTable, TableBinding};
+use crate::object_memory::sizes;
 
 /// An exchange with its bindings.
 #[derive(Clone, Debug)]
@@ -76,6 +77,14 @@ impl Exchange {
     /// delayed exchange.
     pub(crate) fn routing_kind(&self) -> ExchangeKind {
         self.routing_kind
+    }
+
+    /// Returns the estimated memory that the outgoing bindings share.
+    pub(super) fn shared_binding_bytes(&self) -> u64 {
+        match &self.table {
+            RoutingTable::Topic(trie) => trie.word_count() as u64 * sizes::TOPIC_WORD_BYTES,
+            _ => 0,
+        }
     }
 
     pub(crate) fn is_default(&self) -> bool {

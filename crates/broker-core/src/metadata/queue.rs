@@ -222,8 +222,9 @@ impl Metadata {
         let earlier = self.queues.insert(record.id, record.clone());
         self.queues_by_group.put(&record, earlier.as_deref());
         if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
-            vhost.put_queue(record);
+            vhost.put_queue(record.clone());
         }
+        self.update_topology_bytes(&record.vhost);
     }
 
     /// Removes a queue from every index except those of its vhost.

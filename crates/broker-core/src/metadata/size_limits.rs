@@ -1,5 +1,5 @@
-//! Hard limits on the size of the metadata. Each is far above what a cluster needs, and keeps a
-//! client or a script from exhausting memory.
+//! Hard limits on the size of the metadata. Each is far above what a cluster needs. The limit that
+//! follows a node's memory is in [`crate::object_memory`].
 //!
 //! At about 400 B per queue, 500 B per exchange and 300 B per binding, the metadata takes 1.7 GB
 //! when all limits are reached.

@@ -284,6 +284,7 @@ impl Metadata {
         for (sequence, binding) in stored.bindings {
             self.restore_binding(&stored.name, sequence, binding)?;
         }
+        self.update_topology_bytes(&stored.name);
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use super::record::{
 use crate::exchange::table::{BindingTarget, ExchangeSlot};
 use crate::ids::QueueId;
 use crate::names::{ExchangeName, VhostName};
+use crate::object_memory::{ObjectKind, ObjectUsage, sizes};
 use crate::policy::{Definition, PolicyList, PolicyOrigin, PolicyScope};
 
 /// A virtual host.
@@ -39,6 +40,10 @@ pub struct Vhost {
     /// The incoming bindings of each queue.
     queue_bindings: FxHashMap<QueueId, Vec<IncomingBinding>>,
     routing_version: u64,
+    /// The estimated memory of its queues, exchanges and bindings.
+    pub(super) objects: ObjectUsage,
+    /// What the sum over all vhosts includes for this one.
+    pub(super) summed_bytes: u64,
 }
 
 impl Vhost {
@@ -58,6 +63,8 @@ impl Vhost {
             queues: QueuesByName::default(),
             queue_bindings: FxHashMap::default(),
             routing_version: 0,
+            objects: ObjectUsage::default(),
+            summed_bytes: 0,
         }
     }
 
@@ -203,6 +210,8 @@ impl Vhost {
     pub(super) fn put_exchange(&mut self, record: Arc<ExchangeRecord>) {
         self.routing_version += 1;
         let name = record.name.clone();
+        let bytes = sizes::exchange(name.as_str(), &record.arguments);
+        self.objects.add(ObjectKind::Exchange, bytes);
         let exchange = Exchange::new(record);
         let slot = match self.free_slots.pop() {
             Some(slot) => {
@@ -218,7 +227,7 @@ impl Vhost {
         self.slots.insert(name, slot);
     }
 
-    /// Replaces the record of an exchange. Its type must not change.
+    /// Replaces the record of an exchange. Its type and arguments must not change.
     pub(super) fn update_exchange(&mut self, record: Arc<ExchangeRecord>) {
         if let Some(slot) = self.exchange_slot(record.name.as_str()) {
             self.routing_version += 1;
@@ -233,7 +242,10 @@ impl Vhost {
         let outgoing = self.exchange_at(slot).bindings();
         let incoming = std::mem::take(&mut self.exchange_at_mut(slot).incoming);
         let mut gone = Vec::with_capacity(outgoing.len() + incoming.len());
+        let mut shared_bytes = self.exchange_at(slot).shared_binding_bytes();
         for (binding, target) in outgoing {
+            let bytes = sizes::binding(&binding) + std::mem::take(&mut shared_bytes);
+            self.objects.remove(ObjectKind::Binding, bytes);
             // A binding of the exchange to itself is also in `incoming`, which was taken above.
             if target != BindingTarget::Exchange(slot) {
                 self.remove_incoming(target, &binding);
@@ -242,23 +254,26 @@ impl Vhost {
         }
         for IncomingBinding { source, binding } in incoming {
             if source != slot {
-                self.exchange_at_mut(source)
-                    .remove_binding(BindingTarget::Exchange(slot), &binding);
+                self.remove_outgoing(source, BindingTarget::Exchange(slot), &binding);
                 gone.push(binding);
             }
         }
         self.slots.remove(name);
         let exchange = self.exchanges[slot.0 as usize].take()?;
         self.free_slots.push(slot);
+        let bytes = sizes::exchange(name, &exchange.record.arguments);
+        self.objects.remove(ObjectKind::Exchange, bytes);
         Some((exchange, gone))
     }
 
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
+        let bytes = sizes::queue(record.name.as_str(), &record.arguments);
+        self.objects.add(ObjectKind::Queue, bytes);
         self.routing_version += 1;
         self.queues.put(record);
     }
 
-    /// Replaces the record of a queue. Routing is not affected.
+    /// Replaces the record of a queue. Its arguments must not change, and routing is not affected.
     pub(super) fn update_queue(&mut self, record: Arc<QueueRecord>) {
         self.queues.put(record);
     }
@@ -269,11 +284,12 @@ impl Vhost {
             return Vec::new();
         };
         self.routing_version += 1;
+        let bytes = sizes::queue(name, &record.arguments);
+        self.objects.remove(ObjectKind::Queue, bytes);
         let incoming = self.queue_bindings.remove(&record.id).unwrap_or_default();
         let mut gone = Vec::with_capacity(incoming.len());
         for IncomingBinding { source, binding } in incoming {
-            self.exchange_at_mut(source)
-                .remove_binding(BindingTarget::Queue(record.id), &binding);
+            self.remove_outgoing(source, BindingTarget::Queue(record.id), &binding);
             gone.push(binding);
         }
         gone
@@ -299,8 +315,11 @@ impl Vhost {
         sequence: u64,
     ) {
         self.routing_version += 1;
-        self.exchange_at_mut(source)
-            .add_binding(target, binding.clone(), sequence);
+        let exchange = self.exchange_at_mut(source);
+        let shared_before = exchange.shared_binding_bytes();
+        exchange.add_binding(target, binding.clone(), sequence);
+        let bytes = sizes::binding(&binding) + exchange.shared_binding_bytes() - shared_before;
+        self.objects.add(ObjectKind::Binding, bytes);
         let incoming = IncomingBinding { source, binding };
         match target {
             BindingTarget::Queue(queue) => {
@@ -318,8 +337,16 @@ impl Vhost {
         binding: &Arc<Binding>,
     ) {
         self.routing_version += 1;
-        self.exchange_at_mut(source).remove_binding(target, binding);
+        self.remove_outgoing(source, target, binding);
         self.remove_incoming(target, binding);
+    }
+
+    fn remove_outgoing(&mut self, source: ExchangeSlot, target: BindingTarget, binding: &Binding) {
+        let exchange = self.exchange_at_mut(source);
+        let shared_before = exchange.shared_binding_bytes();
+        exchange.remove_binding(target, binding);
+        let bytes = sizes::binding(binding) + shared_before - exchange.shared_binding_bytes();
+        self.objects.remove(ObjectKind::Binding, bytes);
     }
 
     fn remove_incoming(&mut self, target: BindingTarget, binding: &Arc<Binding>) {

@@ -90,6 +90,7 @@ impl Metadata {
             });
         }
         self.add_standard_exchanges(vhost);
+        self.update_topology_bytes(vhost);
         Ok(())
     }
 
@@ -138,6 +139,7 @@ impl Metadata {
         let Some(gone) = self.vhosts.remove(vhost) else {
             return Ok(());
         };
+        self.topology_bytes -= gone.summed_bytes;
         let mut queues: Vec<_> = gone.queues().cloned().collect();
         queues.sort_unstable_by_key(|record| record.id);
         for record in queues {

@@ -2,6 +2,7 @@
 //! and who caused it.
 
 use super::{Refusal, StreamError, TenantLimitKind};
+use crate::object_memory::ObjectKind;
 
 /// The AMQP reply codes that a refusal can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,6 +88,10 @@ impl Refusal {
             | R::MemoryExhausted { .. }
             | R::NodeChannelLimit { .. }
             | R::NodeConnectionLimit { .. }
+            | R::ObjectMemoryLimit {
+                kind: ObjectKind::Channel,
+                ..
+            }
             | R::UserChannelLimit { .. }
             | R::UserConnectionLimit { .. }
             | R::VhostAccessRefused { .. }

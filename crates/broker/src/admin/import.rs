@@ -43,7 +43,11 @@ impl Broker {
             let Some(pending) = pending else {
                 continue;
             };
-            let applied = self.apply_as(&change, author).await;
+            // The limit must not stop an import halfway, or the start of a node that imports a file.
+            let applied = self
+                .node()
+                .apply_without_object_limit(&change, author)
+                .await;
             let finished = progress.finish(pending, applied, &self.metadata());
             if let Err(error) = finished {
                 refused.get_or_insert((discriminant(&change), error));

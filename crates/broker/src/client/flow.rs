@@ -61,6 +61,7 @@ use super::channel_state::ChannelState;
 use super::connection_state::ConnectionState;
 use super::delivery_memory::MemoryWait;
 use crate::resources::alarm::Alarms;
+use crate::resources::client_objects::ClientObjects;
 use crate::resources::disk_limits::DiskLimits;
 use crate::resources::memory::MemoryTree;
 use crate::resources::trim::TrimSchedule;
@@ -130,6 +131,7 @@ pub(crate) struct FlowControl {
     pub(crate) trim: Arc<Mutex<TrimSchedule>>,
     pub(crate) counters: FlowCounters,
     pub(crate) memory: MemoryTree,
+    pub(crate) client_objects: ClientObjects,
     pub(crate) disk: DiskLimits,
     pub(crate) parked_disk_bytes: AtomicU64,
     pub(crate) incoming_disk_bytes: AtomicU64,
@@ -185,6 +187,7 @@ impl FlowControl {
                     percent => percent,
                 },
             ),
+            client_objects: ClientObjects::default(),
             disk: DiskLimits::new(options.store_limit_bytes, options.temp_limit_bytes),
             parked_disk_bytes: AtomicU64::new(0),
             incoming_disk_bytes: AtomicU64::new(0),

@@ -52,6 +52,7 @@ use crate::engine::route_cache::RouteCache;
 use crate::engine::transient::TransientBatch;
 use crate::queue::Queue;
 use crate::replication::failover::settle_replay::LastSettlements;
+use crate::resources::client_objects::ObjectCharge;
 
 pub use self::consume::Consume;
 pub use self::get::GetResponse;
@@ -83,7 +84,7 @@ pub struct Channel {
     /// This turn's settlements, in order.
     settles: Vec<(QueueId, EntryId, Settlement)>,
     resolved: SettledTags<QueueId>,
-    consumers: HashMap<ConsumerTag, (Arc<Queue>, ConsumerId)>,
+    consumers: HashMap<ConsumerTag, (Arc<Queue>, ConsumerId, ObjectCharge)>,
     /// Whether the connection counts this channel as one that has a consumer.
     is_consuming: bool,
     /// The tag of the direct reply consumer, and the name that its replies are published to.
@@ -115,10 +116,11 @@ pub struct Channel {
     move_source: Option<disk_neutral::MoveSource>,
     /// Whether a consumer of the channel has used a named offset of a stream.
     has_named_offsets: bool,
+    _charge: ObjectCharge,
 }
 
 impl Channel {
-    pub(crate) fn new(node: Node, channel: Arc<ChannelState>) -> Self {
+    pub(crate) fn new(node: Node, channel: Arc<ChannelState>, charge: ObjectCharge) -> Self {
         let access = ChannelAccess::new(&channel.connection.options);
         Self {
             node,
@@ -151,6 +153,7 @@ impl Channel {
             only_queue: None,
             move_source: None,
             has_named_offsets: false,
+            _charge: charge,
         }
     }
 
@@ -253,7 +256,7 @@ impl Channel {
         self.end_turn();
         self.flowing = active;
         let pause = broker_core::queue::Pause::CHANNEL_FLOW;
-        for (queue, consumer) in self.consumers.values() {
+        for (queue, consumer, _) in self.consumers.values() {
             if active {
                 self.node.engine.resume(queue, *consumer, pause);
             } else {
@@ -295,7 +298,7 @@ impl Channel {
             .detach(&self.state, ReturnCause::ChannelClosed)
             .await;
         self.wait_for_settlements().await;
-        let consumed = Vec::from_iter(self.consumers.values().map(|(queue, _)| queue.clone()));
+        let consumed = Vec::from_iter(self.consumers.values().map(|(queue, ..)| queue.clone()));
         self.node.await_leaders(&consumed).await;
         self.node.commit_named_offsets(&streams).await;
         self.state.close_confirms();

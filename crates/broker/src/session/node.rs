@@ -88,6 +88,16 @@ impl Node {
         change: &MetadataChange,
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
+        self.check_object_limit(change)?;
+        self.apply_without_object_limit(change, author).await
+    }
+
+    /// Like [`Node::apply_as`], also beyond the vhost's object memory limit.
+    pub(crate) async fn apply_without_object_limit(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<MetadataOutcome, Refusal> {
         if let Some(vhost) = change.event_exchange_vhost() {
             // Boxed, because every connection's task would otherwise have room for this rare case.
             Box::pin(self.ensure_event_exchange(vhost)).await?;

@@ -14,6 +14,7 @@ mod group_check;
 mod link_checks;
 mod merge;
 mod node_checks;
+mod object_check;
 mod queue_checks;
 mod replica_check;
 mod setting_checks;
@@ -52,6 +53,7 @@ const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
 /// `describe`, and a check that is listed here or called by one that is.
 const CHECKS: &[fn(&mut Check<'_>)] = &[
     node_checks::run,
+    object_check::run,
     group_check::run,
     replica_check::run,
     setting_checks::run,

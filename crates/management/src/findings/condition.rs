@@ -5,8 +5,8 @@ use std::sync::Arc;
 use auth::BackendFailure;
 use bridge::{LinkState, LinkStatus};
 use broker::admin::{
-    DeadLetterFailure, GroupView, InFlightAccount, ReplicaDifference, SettingDifference, Slowness,
-    Usage,
+    DeadLetterFailure, GroupView, InFlightAccount, ObjectMemoryView, ReplicaDifference,
+    SettingDifference, Slowness, Usage,
 };
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
@@ -22,6 +22,7 @@ pub(crate) enum Kind {
     NoMajority,
     ReplicaDiffers,
     ClusterTooSmall,
+    ObjectMemory,
     MemoryAlarm,
     DiskAlarm,
     FilesDamaged,
@@ -54,11 +55,12 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 33] = [
+    pub(crate) const ALL: [Self; 34] = [
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ReplicaDiffers,
         Self::ClusterTooSmall,
+        Self::ObjectMemory,
         Self::MemoryAlarm,
         Self::DiskAlarm,
         Self::FilesDamaged,
@@ -97,6 +99,7 @@ impl Kind {
             Self::NoMajority => "no-majority",
             Self::ReplicaDiffers => "replica-differs",
             Self::ClusterTooSmall => "cluster-too-small",
+            Self::ObjectMemory => "object-memory",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
             Self::FilesDamaged => "files-damaged",
@@ -149,6 +152,8 @@ pub(crate) enum Condition {
     },
     /// A vhost has reached its `max-disk` on this node.
     VhostDiskLimit(VhostName, Usage),
+    /// A vhost is close to its object memory limit on this node, or has reached it.
+    ObjectMemory(Box<ObjectMemoryView>),
     /// A shovel or federation link of this node moves no messages.
     Link(Box<LinkStatus>),
     Queue(Arc<QueueRecord>, QueueCondition),
@@ -287,7 +292,11 @@ impl Condition {
         match self {
             Self::Queue(record, _) => Some(record.as_ref()),
             Self::Drops(drops) => drops.queue.as_deref(),
-            Self::Node(..) | Self::Group { .. } | Self::VhostDiskLimit(..) | Self::Link(_) => None,
+            Self::Node(..)
+            | Self::Group { .. }
+            | Self::VhostDiskLimit(..)
+            | Self::ObjectMemory(_)
+            | Self::Link(_) => None,
         }
     }
 
@@ -325,6 +334,7 @@ impl Condition {
             },
             Self::Group { .. } => Kind::NoMajority,
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
+            Self::ObjectMemory(_) => Kind::ObjectMemory,
             Self::Link(_) => Kind::LinkDown,
             Self::Drops(_) => Kind::MessagesDropped,
             Self::Queue(_, condition) => match condition {
@@ -367,6 +377,7 @@ impl Condition {
                 | NodeCondition::Slow(_) => false,
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,
+            Self::ObjectMemory(view) => view.is_reached(),
             // A link that has never been started is invalid or unsupported.
             Self::Link(link) => link.state == LinkState::Running || link.counts.failures > 0,
             Self::Drops(drops) => drops.is_ongoing,

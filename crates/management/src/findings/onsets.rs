@@ -16,6 +16,7 @@ pub(crate) enum Tracked {
     /// The replica group with this number is unavailable.
     Group(u32),
     VhostDiskLimit(VhostName),
+    ObjectMemory(VhostName),
     Link(bridge::LinkId),
     /// The destination holds the link back, and the link has moved this many messages.
     LinkProgress(bridge::LinkId, u64),

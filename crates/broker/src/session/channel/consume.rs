@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use amqp::Table;
 use broker_core::arguments::ConsumerArguments;
+use broker_core::object_memory::{ObjectKind, sizes};
 use broker_core::permission::Operation;
 use broker_core::queue::{Consumer, ConsumerId, Pause, QueueError};
 use broker_core::settings::QueueKind;
@@ -17,6 +18,7 @@ use crate::base::generated_name;
 use crate::engine::direct_reply::ReplyName;
 use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::rpc::{CallError, no_leader_refusal};
+use crate::resources::client_objects::ObjectCharge;
 
 /// The arguments of `basic.consume`.
 #[derive(Clone, Debug)]
@@ -60,7 +62,7 @@ impl Channel {
     ) -> Result<(), Refusal> {
         self.qos(prefetch_size, prefetch_count)?;
         let mut leaders = BTreeMap::new();
-        for (queue, consumer) in self.consumers.values() {
+        for (queue, consumer, _) in self.consumers.values() {
             if let Some(leader) = self.node.set_prefetch(queue, *consumer, prefetch_count) {
                 leaders.insert(leader, queue.id);
             }
@@ -79,7 +81,7 @@ impl Channel {
     ///
     /// # Errors
     /// Access is refused, the queue is missing, locked, in exclusive use or at its consumer limit,
-    /// the tag is in use, or an argument is invalid.
+    /// the tag is in use, an argument is invalid, or the object memory limit is reached.
     pub async fn consume(&mut self, consume: Consume) -> Result<ConsumerTag, Refusal> {
         self.flush_and_wait().await;
         let queue = self.resolve_queue_name(consume.queue)?;
@@ -91,7 +93,7 @@ impl Channel {
         if self
             .consumers
             .get(&tag)
-            .is_some_and(|(queue, id)| self.node.has_consumer(queue, *id))
+            .is_some_and(|(queue, id, _)| self.node.has_consumer(queue, *id))
         {
             return Err(Refusal::ConsumerTagInUse {
                 tag: tag.as_str().into(),
@@ -114,11 +116,20 @@ impl Channel {
         }
         self.node.check_consumer_limit(&self.state.connection)?;
         let record = self.accessible_queue(&queue)?;
+        let needs_task = record.kind == QueueKind::Stream || self.node.replication.is_some();
+        let bytes = sizes::consumer(tag.as_str(), &consume.arguments, needs_task);
+        let charge = self.charge_consumer(bytes)?;
         if record.kind == QueueKind::Stream {
             let stream = self.live_queue(&record)?;
             self.depend_on(&stream);
-            self.consume_stream(stream, &tag, consume.no_ack, consume.arguments.clone())
-                .await?;
+            self.consume_stream(
+                stream,
+                &tag,
+                consume.no_ack,
+                consume.arguments.clone(),
+                charge,
+            )
+            .await?;
             self.publish_consumer_created(
                 &tag,
                 &queue,
@@ -179,9 +190,44 @@ impl Channel {
             self.node
                 .set_consumer_arguments(&queue, id, consume.arguments);
         }
-        self.consumers.insert(tag.clone(), (queue, id));
+        self.consumers.insert(tag.clone(), (queue, id, charge));
         self.set_consuming(true);
         Ok(tag)
+    }
+
+    /// Charges a new consumer to the vhost. Cancelled consumers are removed before the table grows,
+    /// and before a refusal.
+    fn charge_consumer(&mut self, bytes: u64) -> Result<ObjectCharge, Refusal> {
+        let charge = |channel: &Self| {
+            let connection = &channel.state.connection;
+            channel
+                .node
+                .charge_object(connection, ObjectKind::Consumer, bytes)
+        };
+        if self.consumers.len() < self.consumers.capacity()
+            && let Ok(charged) = charge(self)
+        {
+            return Ok(charged);
+        }
+        self.remove_cancelled_consumers();
+        let charged = charge(self)?;
+        // As many consumers can be added before the next pass as this one has kept.
+        self.consumers.reserve(self.consumers.len());
+        Ok(charged)
+    }
+
+    /// Removes the consumers that the broker has cancelled, for which clients send no `basic.cancel`.
+    fn remove_cancelled_consumers(&mut self) {
+        let mut consumers = std::mem::take(&mut self.consumers);
+        consumers.retain(|tag, (queue, id, _)| {
+            let exists = self.node.has_consumer(queue, *id);
+            if !exists {
+                self.publish_consumer_deleted(tag.as_str(), &queue.name);
+                self.node.engine.remove_quota_waiter(&self.state, *id);
+            }
+            exists
+        });
+        self.consumers = consumers;
     }
 
     /// Notes that the client takes messages from this queue. Only a durable classic queue of this node
@@ -238,7 +284,7 @@ impl Channel {
 
     /// Starts deliveries to a consumer that [`Channel::consume`] has created.
     pub fn start_consumer(&mut self, tag: &ConsumerTag) {
-        if let Some((queue, consumer)) = self.consumers.get(tag) {
+        if let Some((queue, consumer, _)) = self.consumers.get(tag) {
             let session = &self.state.connection;
             session.wait_for_outbox(queue.id, *consumer);
             self.node.engine.resume_waiting(session);
@@ -256,7 +302,7 @@ impl Channel {
         {
             return self.stop_replies();
         }
-        let Some((queue, consumer)) = self.consumers.remove(tag) else {
+        let Some((queue, consumer, _charge)) = self.consumers.remove(tag) else {
             return;
         };
         self.publish_consumer_deleted(tag, &queue.name);
@@ -280,7 +326,7 @@ impl Channel {
     // rabbitmq: update-secret
     pub async fn cancel_unauthorized_consumers(&mut self) {
         let mut lost: Vec<ConsumerTag> = Vec::new();
-        for (tag, (queue, _)) in &self.consumers {
+        for (tag, (queue, ..)) in &self.consumers {
             let queue = queue.name.as_str();
             let read = Operation::QueueRead { queue };
             if self.access.authorize(&self.node, &read).await.is_err() {

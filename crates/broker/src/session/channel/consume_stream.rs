@@ -11,6 +11,7 @@ use super::Channel;
 use super::consume::queue_refusal;
 use crate::base::clock;
 use crate::queue::Queue;
+use crate::resources::client_objects::ObjectCharge;
 use crate::session::stream_access::stream_of;
 use crate::session::stream_consumer::StreamConsumer;
 use crate::stream::reader::NewReader;
@@ -23,6 +24,7 @@ impl Channel {
         tag: &ConsumerTag,
         no_ack: bool,
         arguments: amqp::Table,
+        charge: ObjectCharge,
     ) -> Result<(), Refusal> {
         let stream = stream_of(&queue)?.clone();
         let prefetch = self.prefetch.count();
@@ -64,7 +66,7 @@ impl Channel {
         });
         let reader = added.map_err(|error| queue_refusal(error, &queue))?;
         StreamConsumer::spawn(&self.node, queue.clone(), stream, reader);
-        self.consumers.insert(tag.clone(), (queue, id));
+        self.consumers.insert(tag.clone(), (queue, id, charge));
         self.set_consuming(true);
         Ok(())
     }

@@ -31,7 +31,7 @@ impl Channel {
 
     /// Reports the consumers that the client has not cancelled. Call it when the channel closes.
     pub(super) fn publish_consumers_deleted(&self) {
-        for (tag, (queue, _)) in &self.consumers {
+        for (tag, (queue, ..)) in &self.consumers {
             self.publish_consumer_deleted(tag.as_str(), &queue.name);
         }
     }

@@ -49,7 +49,7 @@ impl Channel {
         }
         let consumers = self.consumers.iter();
         let tags: HashMap<ConsumerId, &ConsumerTag> =
-            consumers.map(|(tag, (_, id))| (*id, tag)).collect();
+            consumers.map(|(tag, (_, id, _))| (*id, tag)).collect();
         let next_channel = ChannelId(self.node.engine.next_id());
         for (queue, (consumer, messages)) in by_queue {
             // A stream requeues nothing.

@@ -36,6 +36,9 @@ impl ProblemFilter {
             Condition::VhostDiskLimit(vhost, _) => {
                 self.selects_vhost(metadata, vhost) && metadata.vhost(vhost).is_ok()
             }
+            Condition::ObjectMemory(view) => {
+                self.selects_vhost(metadata, &view.vhost) && metadata.vhost(&view.vhost).is_ok()
+            }
             Condition::Link(link) => {
                 self.caller.is_monitor() && self.selects_vhost(metadata, &link.id.vhost)
             }

@@ -44,6 +44,7 @@ impl Audience<'_> {
                 super::group_check::problem(views, queues, self.sees_queue)
             }
             Condition::VhostDiskLimit(vhost, usage) => self.vhost_problem(vhost.as_str(), usage),
+            Condition::ObjectMemory(view) => super::object_check::problem(view, self),
             Condition::Link(link) => super::link_checks::problem(link),
             Condition::Queue(record, condition) => queue_problem(record, condition),
             Condition::Drops(drops) => super::drops::problem(drops, self.now_ms),
@@ -265,12 +266,7 @@ impl Audience<'_> {
     fn vhost_problem(&self, vhost: &str, usage: &Usage) -> Problem {
         let used = used_of_limit(usage);
         Problem {
-            object: ProblemObject {
-                kind: "vhost".to_owned(),
-                name: vhost.to_owned(),
-                vhost: None,
-                link: format!("#/vhosts/{}", encoded(vhost)),
-            },
+            object: vhost_object(vhost),
             summary: format!("vhost '{vhost}' is blocking publishers at max-disk"),
             cause: format!("its messages use {used} on node {}", self.node),
             next: "consume or purge its largest queues, lower the retention of its streams, or \
@@ -279,6 +275,15 @@ impl Audience<'_> {
             command: Some(vhost_command("sluicectl top --once --by bytes", vhost)),
             ..Problem::default()
         }
+    }
+}
+
+pub(super) fn vhost_object(vhost: &str) -> ProblemObject {
+    ProblemObject {
+        kind: "vhost".to_owned(),
+        name: vhost.to_owned(),
+        vhost: None,
+        link: format!("#/vhosts/{}", encoded(vhost)),
     }
 }
 

@@ -1,0 +1,165 @@
+//! Sums the estimated memory of the vhosts' topologies, and finds what a change would add to it.
+
+use super::binding::BindingRequest;
+use super::{Metadata, MetadataChange};
+use crate::accounting::release;
+use crate::names::VhostName;
+use crate::object_memory::{ObjectKind, SharedUsage, sizes};
+
+impl Metadata {
+    /// Returns the memory of the queues, exchanges and bindings of a vhost and of all others.
+    pub fn topology_usage(&self, vhost: &VhostName) -> SharedUsage {
+        let own = self
+            .vhosts
+            .get(vhost)
+            .map(|found| found.objects)
+            .unwrap_or_default();
+        let mut other_bytes = self.topology_bytes;
+        release(&mut other_bytes, own.total_bytes());
+        SharedUsage { own, other_bytes }
+    }
+
+    /// Returns the vhost, the kind and the size of the object that a declaration would create if it
+    /// is valid. Returns `None` if the object exists, and for all other changes.
+    pub fn new_object<'a>(
+        &self,
+        change: &'a MetadataChange,
+    ) -> Option<(&'a VhostName, ObjectKind, u64)> {
+        match change {
+            MetadataChange::DeclareQueue(wanted) => {
+                let name = wanted.queue.as_str();
+                let is_new = self.vhosts.get(&wanted.vhost)?.queue(name).is_none();
+                let bytes = sizes::queue(name, &wanted.arguments);
+                is_new.then_some((&wanted.vhost, ObjectKind::Queue, bytes))
+            }
+            MetadataChange::DeclareExchange {
+                vhost,
+                exchange,
+                arguments,
+                ..
+            } => {
+                let is_new = self
+                    .vhosts
+                    .get(vhost)?
+                    .exchange(exchange.as_str())
+                    .is_none();
+                let bytes = sizes::exchange(exchange.as_str(), arguments);
+                is_new.then_some((vhost, ObjectKind::Exchange, bytes))
+            }
+            MetadataChange::Bind {
+                vhost,
+                source,
+                destination,
+                key,
+                arguments,
+                ..
+            } => {
+                let found = self.vhosts.get(vhost)?;
+                let slot = found.exchange_slot(source.as_str())?;
+                let target = found.target(destination)?;
+                let binding = BindingRequest::new(source, destination, key, arguments).binding();
+                let existing = found.find_binding(slot, target, key, &binding.arguments);
+                let bytes = sizes::binding(&binding);
+                existing
+                    .is_none()
+                    .then_some((vhost, ObjectKind::Binding, bytes))
+            }
+            _ => None,
+        }
+    }
+
+    /// Updates the sum over all vhosts. Call it after adding or removing objects of this one.
+    pub(super) fn update_topology_bytes(&mut self, vhost: &VhostName) {
+        if let Some(found) = self.vhosts.get_mut(vhost) {
+            release(&mut self.topology_bytes, found.summed_bytes);
+            found.summed_bytes = found.objects.total_bytes();
+            self.topology_bytes += found.summed_bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use amqp::Table;
+
+    use super::*;
+    use crate::metadata::{Destination, QueueDeleteReason, QueueId, VhostRecord};
+
+    /// Applies a change, compares the running figures with those after a restart, and returns the sum.
+    #[track_caller]
+    fn apply(metadata: &mut Metadata, change: &MetadataChange) -> u64 {
+        metadata.apply(change).unwrap();
+        assert_eq!(metadata.new_object(change), None);
+        let restored = Metadata::restore(metadata.snapshot()).unwrap();
+        let vhost = VhostName::new("/");
+        assert_eq!(
+            metadata.topology_usage(&vhost),
+            restored.topology_usage(&vhost)
+        );
+        assert_eq!(metadata.topology_usage(&vhost).other_bytes, 0);
+        metadata.topology_bytes
+    }
+
+    fn bind(source: &str, destination: &Destination, key: &str) -> MetadataChange {
+        MetadataChange::Bind {
+            vhost: "/".into(),
+            source: source.into(),
+            destination: destination.clone(),
+            key: key.into(),
+            arguments: [("b", "unsorted"), ("a", "keys")].into_iter().collect(),
+            connection: None,
+        }
+    }
+
+    #[test]
+    fn deletions_release_what_was_charged_and_a_restart_counts_the_same() {
+        let metadata = &mut Metadata::default();
+        let vhost = || VhostName::new("/");
+        let put = MetadataChange::PutVhost {
+            vhost: vhost(),
+            record: VhostRecord::default(),
+        };
+        let empty = apply(metadata, &put);
+        let queue = Destination::Queue(crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE.into());
+        let mut used = apply(
+            metadata,
+            &MetadataChange::create_default_dead_letter_queue(vhost()),
+        );
+        let exchange = Destination::Exchange("x".into());
+        for change in [
+            MetadataChange::DeclareExchange {
+                vhost: vhost(),
+                exchange: "x".into(),
+                exchange_type: "topic".into(),
+                durable: true,
+                auto_delete: false,
+                internal: false,
+                arguments: Table::new(),
+            },
+            bind("x", &queue, "a.b.c"),
+            bind("x", &exchange, "a.b.#"),
+            bind("amq.topic", &exchange, "a.b"),
+            bind("amq.topic", &queue, "a.b.*"),
+        ] {
+            let (_, _, bytes) = metadata.new_object(&change).unwrap();
+            let before = std::mem::replace(&mut used, apply(metadata, &change));
+            assert!(used >= before + bytes, "{change:?}");
+            assert_eq!(apply(metadata, &change), used, "{change:?}");
+        }
+        let delete = MetadataChange::DeleteExchange {
+            vhost: vhost(),
+            exchange: "x".into(),
+            if_unused: false,
+        };
+        assert!(apply(metadata, &delete) < used);
+        let remove = MetadataChange::RemoveQueue {
+            queue: QueueId(0),
+            why: QueueDeleteReason::Deleted,
+        };
+        assert_eq!(apply(metadata, &remove), empty);
+        assert_eq!(
+            apply(metadata, &MetadataChange::DeleteVhost { vhost: vhost() }),
+            0
+        );
+    }
+}

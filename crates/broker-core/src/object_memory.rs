@@ -1,0 +1,235 @@
+//! Divides a node's memory for queues, exchanges, bindings, channels and consumers among its vhosts.
+//!
+//! A vhost may take two thirds of what the others leave of a pool. So the largest one is refused
+//! first, and capacity remains for the others. Besides the pool for all objects there are two small
+//! reserves, one for the topology and one for channels and consumers, so that a leak of either does
+//! not stop the other.
+//!
+//! Nodes have different watermarks, and stored objects must always load. The limit is therefore
+//! checked before a change is proposed, and never when it is applied.
+
+pub mod sizes;
+
+use serde::{Deserialize, Serialize};
+
+use crate::accounting::release;
+use crate::names::VhostName;
+use crate::refusal::{Refusal, Result};
+
+/// The percentage of the watermark for all objects. A single vhost gets half of the watermark.
+const POOL_PERCENT: u64 = 75;
+/// The percentage of the watermark for each reserve.
+const RESERVE_PERCENT: u64 = 15;
+/// A vhost's part of a reserve is at least the watermark divided by this, even if others have more
+/// than their limits, as they may after an import.
+const GUARANTEE_DIVISOR: u64 = 256;
+/// A lower watermark counts as this one.
+const WATERMARK_BYTES_MIN: u64 = 64 << 20;
+
+/// The channels and consumers of a connection may always take this much, so that a new worker can
+/// drain a queue while another connection leaks.
+pub const CONNECTION_ALLOWANCE_BYTES: u64 = 64 << 10;
+
+/// A kind of object that is charged to its vhost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ObjectKind {
+    /// A queue or a stream, without its messages.
+    Queue,
+    /// An exchange.
+    Exchange,
+    /// A binding.
+    Binding,
+    /// A channel.
+    Channel,
+    /// A consumer.
+    Consumer,
+}
+
+impl ObjectKind {
+    const ALL: [Self; 5] = [
+        Self::Queue,
+        Self::Exchange,
+        Self::Binding,
+        Self::Channel,
+        Self::Consumer,
+    ];
+
+    /// Returns the noun in the singular.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Queue => "queue",
+            Self::Exchange => "exchange",
+            Self::Binding => "binding",
+            Self::Channel => "channel",
+            Self::Consumer => "consumer",
+        }
+    }
+
+    /// Returns whether such objects are in the metadata. The others belong to a connection.
+    pub fn is_topology(self) -> bool {
+        !matches!(self, Self::Channel | Self::Consumer)
+    }
+}
+
+/// The number and the estimated size of objects, by kind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ObjectUsage {
+    counts: [u64; ObjectKind::ALL.len()],
+    bytes: [u64; ObjectKind::ALL.len()],
+}
+
+impl ObjectUsage {
+    /// Counts one object.
+    pub fn add(&mut self, kind: ObjectKind, bytes: u64) {
+        self.counts[kind as usize] += 1;
+        self.bytes[kind as usize] += bytes;
+    }
+
+    /// Stops counting one object.
+    pub fn remove(&mut self, kind: ObjectKind, bytes: u64) {
+        release(&mut self.counts[kind as usize], 1);
+        release(&mut self.bytes[kind as usize], bytes);
+    }
+
+    /// Returns the number of objects of one kind.
+    pub fn count(&self, kind: ObjectKind) -> u64 {
+        self.counts[kind as usize]
+    }
+
+    /// Returns the size of the objects of one kind.
+    pub fn bytes(&self, kind: ObjectKind) -> u64 {
+        self.bytes[kind as usize]
+    }
+
+    /// Returns the size of all objects.
+    pub fn total_bytes(&self) -> u64 {
+        self.bytes.iter().sum()
+    }
+}
+
+/// What one vhost and all others have of either the topology, or channels and consumers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SharedUsage {
+    /// The vhost's objects.
+    pub own: ObjectUsage,
+    /// The size of the other vhosts' objects.
+    pub other_bytes: u64,
+}
+
+/// The figures from which one vhost's limit on one node follows.
+#[derive(Clone, Copy, Debug)]
+pub struct ObjectBudget {
+    /// The node's memory watermark.
+    pub watermark_bytes: u64,
+    /// Queues, exchanges and bindings.
+    pub topology: SharedUsage,
+    /// The channels and consumers of the node's connections.
+    pub clients: SharedUsage,
+}
+
+impl ObjectBudget {
+    /// Returns the size of the vhost's objects.
+    pub fn used_bytes(&self) -> u64 {
+        self.topology.own.total_bytes() + self.clients.own.total_bytes()
+    }
+
+    /// Returns the limit at which the first kind of object is refused.
+    pub fn limit_bytes(&self) -> u64 {
+        self.limit_for(ObjectKind::Queue)
+            .min(self.limit_for(ObjectKind::Channel))
+    }
+
+    /// Returns the kind that takes the most memory in the vhost, and the number of such objects.
+    pub fn largest(&self) -> (ObjectKind, u64) {
+        let kinds = ObjectKind::ALL.into_iter();
+        let kind = kinds.max_by_key(|kind| self.usage_with(*kind).own.bytes(*kind));
+        let kind = kind.unwrap_or(ObjectKind::Queue);
+        (kind, self.usage_with(kind).own.count(kind))
+    }
+
+    /// Checks that the vhost may have another object of this size.
+    ///
+    /// # Errors
+    /// `ObjectMemoryLimit`.
+    pub fn check(&self, vhost: &VhostName, kind: ObjectKind, bytes: u64) -> Result<()> {
+        let limit_bytes = self.limit_for(kind);
+        if self.used_bytes() + bytes <= limit_bytes {
+            return Ok(());
+        }
+        let (largest, count) = self.largest();
+        Err(Refusal::ObjectMemoryLimit {
+            kind,
+            vhost: vhost.clone(),
+            limit_bytes,
+            largest,
+            count,
+        })
+    }
+
+    fn usage_with(&self, kind: ObjectKind) -> &SharedUsage {
+        if kind.is_topology() {
+            &self.topology
+        } else {
+            &self.clients
+        }
+    }
+
+    /// Returns the size up to which objects of this kind may take all objects of the vhost.
+    fn limit_for(&self, kind: ObjectKind) -> u64 {
+        let watermark = self.watermark_bytes.max(WATERMARK_BYTES_MIN);
+        let share = |percent: u64, other_bytes: u64| {
+            (watermark / 100 * percent).saturating_sub(other_bytes) / 3 * 2
+        };
+        let of_pool = share(
+            POOL_PERCENT,
+            self.topology.other_bytes + self.clients.other_bytes,
+        );
+        let alike = self.usage_with(kind);
+        let of_reserve =
+            share(RESERVE_PERCENT, alike.other_bytes).max(watermark / GUARANTEE_DIVISOR);
+        of_pool.max(self.used_bytes() - alike.own.total_bytes() + of_reserve)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Returns whether a queue and a channel are admitted at a watermark of 1,000 MiB. Each argument
+    /// has the MiB of the vhost and of the others.
+    fn admitted(queues: (u64, u64), channels: (u64, u64)) -> [bool; 2] {
+        let usage = |kind, (own_mib, other_mib): (u64, u64)| {
+            let mut own = ObjectUsage::default();
+            own.add(kind, own_mib * MIB);
+            SharedUsage {
+                own,
+                other_bytes: other_mib * MIB,
+            }
+        };
+        let budget = ObjectBudget {
+            watermark_bytes: 1_000 * MIB,
+            topology: usage(ObjectKind::Queue, queues),
+            clients: usage(ObjectKind::Channel, channels),
+        };
+        [ObjectKind::Queue, ObjectKind::Channel]
+            .map(|kind| budget.check(&VhostName::new("/"), kind, 1).is_ok())
+    }
+
+    #[test]
+    fn a_leak_ends_at_half_of_the_watermark_and_leaves_the_other_reserve() {
+        assert_eq!(admitted((499, 0), (0, 0)), [true, true]);
+        assert_eq!(admitted((500, 0), (0, 0)), [false, true]);
+        assert_eq!(admitted((0, 0), (500, 0)), [true, false]);
+        assert_eq!(admitted((900, 0), (99, 0)), [false, true]);
+        assert_eq!(admitted((500, 0), (100, 0)), [false, false]);
+    }
+
+    #[test]
+    fn a_vhost_has_capacity_whatever_the_others_use() {
+        assert_eq!(admitted((50, 500), (49, 100)), [true, true]);
+        assert_eq!(admitted((50, 500), (50, 100)), [false, false]);
+        assert_eq!(admitted((3, 2_000), (3, 2_000)), [true, true]);
+    }
+}
