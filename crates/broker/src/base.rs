@@ -5,6 +5,7 @@ pub(crate) mod data_dir;
 pub(crate) mod error;
 pub(crate) mod fatal;
 pub(crate) mod generated_name;
+pub(crate) mod guarded_disk;
 pub(crate) mod limits;
 pub(crate) mod names;
 pub(crate) mod offload;

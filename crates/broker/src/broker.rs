@@ -21,6 +21,7 @@ use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
 
 use crate::base::clock;
 use crate::base::error::OpenError;
+use crate::base::guarded_disk::GuardedDisk;
 use crate::client::connection_state::{ConnectionState, SessionOptions};
 use crate::client::outbox;
 use crate::engine::apply::QueueGroupMachine;
@@ -238,6 +239,7 @@ impl Broker {
     }
 
     fn open_blocking(mut options: BrokerOptions) -> Result<Self, OpenError> {
+        options.disk = Arc::new(GuardedDisk(options.disk));
         let batch_bytes_max = options.storage.record_bytes_max;
         if options.cluster.is_some() {
             // Another node may accept larger messages. A member that refused one of its batches

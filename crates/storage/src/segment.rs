@@ -257,13 +257,19 @@ impl SegmentStore {
 
     /// Reads one item and verifies its checksum.
     pub fn read(&self, store: StoreId, location: &Location) -> Result<Bytes> {
+        self.read_alone(store, location).map(|(item, _)| item)
+    }
+
+    /// Returns an item and the smallest buffer that contains it.
+    fn read_alone(&self, store: StoreId, location: &Location) -> Result<(Bytes, SegmentBuffer)> {
         let frame_bytes = format::ITEM_HEADER_BYTES + u64::from(location.len);
         let run = self.read_ahead(store, location, frame_bytes as usize)?;
-        run.get(location).ok_or_else(|| StorageError::Corrupt {
+        let item = run.get(location).ok_or_else(|| StorageError::Corrupt {
             path: self.files.path((store, location.segment)),
             offset: u64::from(location.offset),
             what: "invalid segment item",
-        })
+        })?;
+        Ok((item, run))
     }
 
     /// Reads the item and the data after it in its segment: up to `bytes_max`, but at least the

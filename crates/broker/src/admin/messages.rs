@@ -215,21 +215,8 @@ impl Broker {
     /// Reads the content of a message that [`Broker::list_messages`] returned.
     pub fn load_message(&self, queue: QueueId, message: QueuedMessage) -> QueuedMessage {
         let queue = self.node().context().queue(queue);
-        let loaded = queue.and_then(|queue| {
-            // It may have left the queue, or have moved on disk, since it was listed.
-            let content = queue.with_state(|state| {
-                let entry = state.machine.entry(EntryId(message.entry))?;
-                Some(entry.content.into_owned())
-            });
-            let context = self.node().context();
-            context.load_blob(queue.store(), &content??).or_else(|| {
-                // Under the lock it cannot move, so a second failure starts its repair.
-                queue.with_state(|state| {
-                    let entry = state.machine.entry(EntryId(message.entry))?;
-                    queue.load_or_mark(context, &entry.content)
-                })?
-            })
-        });
+        let loaded = queue
+            .and_then(|queue| queue.load_entry(self.node().context(), EntryId(message.entry))?);
         QueuedMessage { loaded, ..message }
     }
 

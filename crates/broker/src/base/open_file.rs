@@ -35,7 +35,11 @@ impl OpenFile {
 
 impl Read for OpenFile {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read_at(into, self.position)?;
+        // Spill files are usually cached, and a worker need not hand its tasks over for them.
+        let read = match self.file.read_cached_at(into, self.position) {
+            Ok(read) if read > 0 => read,
+            _ => self.file.read_at(into, self.position)?,
+        };
         self.position += read as u64;
         Ok(read)
     }

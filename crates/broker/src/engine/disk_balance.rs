@@ -81,13 +81,14 @@ impl Engine {
         assumed: u64,
     ) -> Option<(u64, bool)> {
         if self.is_stored_on(queue, self.node_id().0) {
-            let found = queue.with_state(|state| {
-                let view = state.machine.entry(entry)?;
-                let loaded = self.context.load_blob(queue.store(), &view.content)?;
+            let persistent =
+                queue.with_state(|state| Some(state.machine.entry(entry)?.persistent))?;
+            let found = persistent.and_then(|persistent| {
+                let loaded = queue.load_entry(&self.context, entry)??;
                 let blob = loaded.blob()?;
                 let weight = message_weight(blob.properties.len() as u64, blob.body.len() as u64);
-                Some((weight, view.persistent))
-            })?;
+                Some((weight, persistent))
+            });
             // A follower may not have applied the message yet.
             if found.is_some() || !self.context.is_remote(queue) {
                 return found;

@@ -125,14 +125,17 @@ impl Queue {
         letter: DeadLetterEffect,
         deferred: &mut Deferred,
     ) {
-        // Load the message before its storage is released.
-        let read = state
-            .read_ahead
-            .as_mut()
-            .and_then(|ahead| ahead.take_offered(letter.id));
-        let loaded = read.or_else(|| self.load_or_mark(context, &letter.content));
-        if !letter.kept {
+        let letters = state.dead_letters.get_or_insert_default();
+        let read = letters.read.take_if(|(id, _)| *id == letter.id);
+        if !letter.kept && read.is_none() {
             context.observe(self.id, || QueueEvent::Died(letter.id, letter.reason));
+        }
+        let loaded = match read {
+            Some((_, loaded)) => loaded,
+            // Any other is in memory.
+            None => context.load_blob(self.store(), &letter.content),
+        };
+        if !letter.kept {
             context.observe(self.id, || {
                 QueueEvent::Removed(letter.id, RemovalReason::DeadLettered)
             });
@@ -283,6 +286,8 @@ pub(crate) struct DeadLetterJob {
 pub(crate) struct OutgoingDeadLetters {
     waiting: Vec<DeadLetterJob>,
     is_publishing: bool,
+    /// The result of the read for the dead letter whose effect is executed next.
+    pub(super) read: Option<(EntryId, Option<LoadedBlob>)>,
     /// Why dead letters are held, and since when (milliseconds since the Unix epoch).
     pub(crate) held: Option<(DeadLetterFailure, u64)>,
     /// For each message that some targets refused, the targets that have it.

@@ -53,12 +53,14 @@ pub(crate) fn deliver(
     let mut count = 0;
     for delivery in deliveries.clone() {
         let mut is_readable = true;
-        // Read the message before its storage is released.
-        if let Some((tier, location)) = delivery.content.segment_location() {
+        // A stored message was read when it was offered.
+        if delivery.content.segment_location().is_some() {
             let ahead = state.read_ahead.get_or_insert_default();
-            let loaded = ahead
-                .take_offered(delivery.entry)
-                .or_else(|| ahead.read_in_place(context, queue.store(), tier, location));
+            let loaded = ahead.take_offered(delivery.entry);
+            debug_assert!(
+                loaded.is_some(),
+                "a stored message is delivered without an offer"
+            );
             is_readable = loaded.is_some();
             read.push(loaded);
         }

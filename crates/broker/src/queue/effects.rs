@@ -55,7 +55,7 @@ impl Queue {
     }
 
     #[inline(always)]
-    fn execute_effect(
+    pub(super) fn execute_effect(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
@@ -120,7 +120,7 @@ impl Queue {
                 };
                 self.enqueue_dead_letter(context, state, letter, deferred);
             }
-            Effect::ReadDeadLetter(id) => self.read_dead_letter(context, state, id, deferred),
+            Effect::ReadDeadLetter(id) => self.record_unread_dead_letter(context, state, id),
             Effect::DeadLetterPending {
                 id,
                 reason,
@@ -181,31 +181,6 @@ impl Queue {
                 state.mark_deleting(clock::now());
                 deferred.delete_reason = Some(QueueDeleteReason::Expired);
             }
-        }
-    }
-
-    #[inline(never)]
-    fn read_dead_letter(
-        &self,
-        context: &QueueContext,
-        state: &mut QueueState,
-        id: EntryId,
-        deferred: &mut Deferred,
-    ) {
-        let entry = state.machine.entry(id);
-        let loaded = entry.and_then(|entry| self.load_or_mark(context, &entry.content));
-        let mut effects = Vec::new();
-        state
-            .machine
-            .decide_dead_letter(id, loaded.is_some(), &mut effects);
-        let offered = &mut state.read_ahead.get_or_insert_default().offered;
-        offered.extend(loaded.map(|loaded| (id, loaded)));
-        for effect in effects {
-            self.execute_effect(context, state, effect, deferred);
-        }
-        if state.machine.has_groups() {
-            // The removal may have made the next message of its group ready.
-            self.schedule_continuation(context, state, clock::now());
         }
     }
 

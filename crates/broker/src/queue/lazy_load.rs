@@ -15,6 +15,7 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
 use super::context::QueueContext;
 use super::{Queue, QueueDriver, QueueState};
+use crate::base::guarded_disk::{HeldQueueLock, while_loading_queue};
 use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
@@ -37,13 +39,35 @@ const LOCK_WAIT_MAX: Duration = Duration::from_millis(20);
 /// The lock around a queue's state. `lock` always returns a fully loaded queue.
 pub(crate) struct StateLock(Mutex<QueueState>);
 
+/// A locked queue. Its thread must not wait for the disk: see `base::guarded_disk`.
+pub(crate) struct StateGuard<'a> {
+    state: MutexGuard<'a, QueueState>,
+    _held: HeldQueueLock,
+}
+
+impl Deref for StateGuard<'_> {
+    type Target = QueueState;
+
+    #[inline]
+    fn deref(&self) -> &QueueState {
+        &self.state
+    }
+}
+
+impl DerefMut for StateGuard<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut QueueState {
+        &mut self.state
+    }
+}
+
 impl StateLock {
     pub(super) fn new(state: QueueState) -> Self {
         Self(Mutex::new(state))
     }
 
     /// Takes the lock. The first call after a start blocks until the queue's segments are loaded.
-    pub(crate) fn lock(&self) -> MutexGuard<'_, QueueState> {
+    pub(crate) fn lock(&self) -> StateGuard<'_> {
         let mut state = self.lock_unloaded();
         if state.unloaded.is_some() {
             offload::blocking(|| load_all(&mut state));
@@ -53,11 +77,14 @@ impl StateLock {
     }
 
     /// Takes the lock without loading the segments, for a queue that may not be needed yet.
-    pub(crate) fn lock_unloaded(&self) -> MutexGuard<'_, QueueState> {
-        self.0.try_lock().unwrap_or_else(|| self.lock_contended())
+    pub(crate) fn lock_unloaded(&self) -> StateGuard<'_> {
+        StateGuard {
+            state: self.0.try_lock().unwrap_or_else(|| self.lock_contended()),
+            _held: HeldQueueLock::record(),
+        }
     }
 
-    /// The holder may be waiting for the disk, which must not stop this thread's other tasks.
+    /// The holder may be loading the queue, which must not stop this thread's other tasks.
     #[inline(never)]
     fn lock_contended(&self) -> MutexGuard<'_, QueueState> {
         self.0
@@ -192,7 +219,7 @@ impl QueueState {
             if reads >= reads_max {
                 return Ok(true);
             }
-            if !unloaded.read_next(below, &self.checkpoint)? {
+            if !while_loading_queue(|| unloaded.read_next(below, &self.checkpoint))? {
                 return Ok(false);
             }
             reads += 1;

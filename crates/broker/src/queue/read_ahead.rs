@@ -1,31 +1,33 @@
-//! Reads stored messages for their delivery, without making the queue wait for the disk.
+//! Reads stored messages for deliveries and dead letters, without making the queue wait for the disk.
 //!
 //! A queue reads only from the page cache. On a miss it declines the delivery, a blocking thread fetches
-//! the data, and the queue runs again. Publishes and acks pass meanwhile. If the message still cannot be
-//! read then, it is read in place, which also finds out whether it is damaged.
+//! the data, and the queue runs again. Publishes and acks pass meanwhile. The fetch hands over its buffer or
+//! its error, because the cache may drop the data, and some systems cannot read from the cache alone.
 //!
 //! Each read takes twice the bytes that were used of the last one. So a queue that is drained in order
 //! reaches large reads, and groups or delivery times, which are not, read little that they do not need.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::queue::EntryId;
 use bytes::Bytes;
-use storage::{Location, SegmentBuffer, StoreId, Tier};
-use tokio::sync::{Semaphore, SetOnce};
+use parking_lot::Mutex;
+use storage::{Location, SegmentBuffer, Tier};
+use tokio::sync::{Semaphore, SetOnce, oneshot};
 
 use super::Queue;
 use super::context::{QueueContext, READ_AHEAD_BYTES};
 use crate::base::clock;
-use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::format::message_ref::LoadedBlob;
 
 /// The most fetches at a time, in which each started MiB counts as one.
 const FETCHES_MAX: u32 = 32;
 /// More than a segment stores beside a message, so that twice one message has room for the next.
 const FRAMING_BYTES: usize = 64;
-/// After this many fetches for messages that were then no longer next, the next one is read in place.
-const FETCHES_IN_VAIN_MAX: u8 = 2;
+/// How long the result of a fetch is kept. Its consumer may have left or been paused.
+const RESULT_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Is set when a fetch has ended.
 pub(crate) type FetchEnd = Arc<SetOnce<()>>;
@@ -47,6 +49,10 @@ pub(crate) struct ReadAhead {
     fetch: Option<Fetch>,
     /// The messages that have been read for the current dispatch slice, in order.
     pub(super) offered: VecDeque<(EntryId, LoadedBlob)>,
+    /// Why the last unreadable message could not be read.
+    pub(super) error: Option<String>,
+    /// The same state for dead letters, which are elsewhere in the segments than the next deliveries.
+    pub(super) dead_letters: Option<Box<ReadAhead>>,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +65,10 @@ struct Window {
 struct Fetch {
     of: (Tier, Location),
     end: FetchEnd,
-    in_vain: u8,
+    bytes: usize,
+    result: Arc<Mutex<Option<Result<SegmentBuffer, String>>>>,
+    /// Dropping it ends the task that would discard the result.
+    _wanted: oneshot::Sender<()>,
 }
 
 /// The result of reading a stored message.
@@ -117,20 +126,7 @@ impl ReadAhead {
     /// `basic.get` must still know of a fetch.
     pub(super) fn release(&mut self) -> bool {
         (self.stored, self.paged) = Default::default();
-        self.fetch.is_none()
-    }
-
-    /// Reads a message whose delivery can no longer be declined.
-    pub(super) fn read_in_place(
-        &mut self,
-        context: &QueueContext,
-        store: StoreId,
-        tier: Tier,
-        place: &Location,
-    ) -> Option<LoadedBlob> {
-        self.window(tier).take_or_read(place, |bytes| {
-            context.read_segment(store, tier, place, bytes).ok()
-        })
+        self.fetch.is_none() && self.dead_letters.is_none()
     }
 }
 
@@ -143,39 +139,45 @@ impl Queue {
         (tier, place): (Tier, Location),
     ) -> Read {
         let (store, segments) = (self.store(), context.storage.tier(tier));
-        let is_fetching = |fetch: &&Fetch| !fetch.end.initialized() && fetch.of == (tier, place);
-        if let Some(fetch) = ahead.fetch.as_ref().filter(is_fetching) {
+        let (mut fetched, mut bytes) = (None, ahead.window(tier).next_read_bytes());
+        if let Some(fetch) = ahead.fetch.take_if(|fetch| fetch.end.initialized()) {
+            let result = fetch.result.lock().take();
+            match result {
+                Some(Ok(buffer)) if fetch.of.0 == tier => fetched = Some(buffer),
+                Some(Err(why)) if fetch.of == (tier, place) => {
+                    if tier == Tier::Durable {
+                        segments.mark_damaged(store, place.segment, &why);
+                    }
+                    ahead.error = Some(why);
+                    return Read::Unreadable;
+                }
+                _ => {}
+            }
+            // If the head of the queue has moved beyond this fetch, a larger one must catch up.
+            let doubled = 2 * fetch.bytes.max(place.len as usize + FRAMING_BYTES);
+            bytes = bytes.max(doubled.min(READ_AHEAD_BYTES));
+        }
+        if let Some(fetch) = &ahead.fetch
+            && fetch.of == (tier, place)
+        {
             return Read::Pending(fetch.end.clone());
         }
         let window = ahead.window(tier);
-        let bytes = window.next_read_bytes();
-        if let Some(loaded) =
-            window.take_or_read(&place, |bytes| segments.read_cached(store, &place, bytes))
-        {
-            ahead.fetch.take_if(|fetch| fetch.end.initialized());
-            return Read::Loaded(loaded);
-        }
-        let in_vain = match &ahead.fetch {
-            None => Some(0),
-            Some(fetch) if !fetch.end.initialized() => return Read::Pending(fetch.end.clone()),
-            Some(fetch) if fetch.of == (tier, place) => None,
-            Some(fetch) => Some(fetch.in_vain + 1).filter(|count| *count < FETCHES_IN_VAIN_MAX),
-        };
-        ahead.fetch = in_vain.and_then(|in_vain| {
-            let end = self.start_fetch(context, (tier, place), bytes)?;
-            Some(Fetch {
-                of: (tier, place),
-                end,
-                in_vain,
+        let loaded = window.take_or_read(&place, |_| fetched).or_else(|| {
+            window.take_or_read(&place, |bytes| match context.runtime {
+                Some(_) => segments.read_cached(store, &place, bytes),
+                // Only the engines of unit tests have no runtime that could fetch it.
+                None => segments.fetch(store, &place, bytes).ok(),
             })
         });
-        if let Some(fetch) = &ahead.fetch {
-            return Read::Pending(fetch.end.clone());
+        if let Some(loaded) = loaded {
+            return Read::Loaded(loaded);
         }
-        // The failure of a read-ahead may concern only the messages that follow.
-        let read = ahead.read_in_place(context, store, tier, &place);
-        let read = read.or_else(|| self.load_or_mark(context, &MessageRef::on_disk(tier, place)));
-        read.map_or(Read::Unreadable, Read::Loaded)
+        if ahead.fetch.is_none() {
+            ahead.fetch = self.start_fetch(context, (tier, place), bytes);
+        }
+        let fetch = ahead.fetch.as_ref();
+        fetch.map_or(Read::Unreadable, |fetch| Read::Pending(fetch.end.clone()))
     }
 
     fn start_fetch(
@@ -183,22 +185,39 @@ impl Queue {
         context: &QueueContext,
         (tier, place): (Tier, Location),
         bytes: usize,
-    ) -> Option<FetchEnd> {
+    ) -> Option<Fetch> {
         let (segments, timers) = (
             Arc::clone(context.storage.tier(tier)),
             Arc::clone(&context.timers),
         );
-        let (permits, end) = (Arc::clone(&context.cold_reads.0), FetchEnd::default());
-        let (queue, store, ended) = (self.id, self.store(), end.clone());
+        let (wanted, dropped) = oneshot::channel();
+        let fetch = Fetch {
+            of: (tier, place),
+            end: FetchEnd::default(),
+            bytes,
+            result: Arc::default(),
+            _wanted: wanted,
+        };
+        let (permits, result) = (Arc::clone(&context.cold_reads.0), Arc::clone(&fetch.result));
+        let (queue, store, ended) = (self.id, self.store(), fetch.end.clone());
         context.runtime.as_ref()?.spawn(async move {
-            let _permits = permits
+            let held = permits
                 .acquire_many((1 + (place.len >> 20)).min(FETCHES_MAX))
                 .await;
-            // If the fetch fails or panics, the queue's own read reports why.
-            let _ = tokio::task::spawn_blocking(move || segments.fetch(store, &place, bytes)).await;
+            let read =
+                tokio::task::spawn_blocking(move || segments.fetch(store, &place, bytes)).await;
+            *result.lock() = match read {
+                Ok(read) => Some(read.map_err(|error| error.to_string())),
+                // A runtime that stops says nothing about the message.
+                Err(error) => error.is_panic().then(|| Err(error.to_string())),
+            };
+            // A buffer that is larger than a queue's own counts until it is taken.
+            let _held = (place.len as usize > READ_AHEAD_BYTES).then_some(held);
             let _ = ended.set(());
             timers.schedule(clock::now(), queue);
+            let _ = tokio::time::timeout(RESULT_LIFETIME, dropped).await;
+            *result.lock() = None;
         });
-        Some(end)
+        Some(fetch)
     }
 }

@@ -5,8 +5,8 @@ use broker_core::queue::EntryId;
 use bytes::Bytes;
 use storage::{Item, Location, StorageError, Tier};
 
-use super::Queue;
 use super::context::QueueContext;
+use super::{Queue, QueueState};
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 
@@ -30,32 +30,54 @@ impl Queue {
         self.driver.is_replicated()
     }
 
-    /// Loads a message, and has it repaired if that fails. The queue must be locked.
+    /// Loads the message that `find` returns, and has it repaired if that fails. Returns `None` if it is
+    /// not found, and `Some(None)` if it is unreadable. Blocks, and the queue must not be locked.
     pub(crate) fn load_or_mark(
         &self,
         context: &QueueContext,
-        content: &MessageRef,
-    ) -> Option<LoadedBlob> {
-        let MessageRef::Stored(place) = content else {
-            return context.load_blob(self.store(), content);
-        };
-        let read = context.read_message(self.store(), Tier::Durable, place);
-        if let Err(error) = &read {
-            context
-                .storage
-                .segments()
-                .mark_damaged(self.store(), place.segment, error);
+        find: impl Fn(&mut QueueState) -> Option<MessageRef>,
+    ) -> Option<Option<LoadedBlob>> {
+        let (store, mut content) = (self.store(), self.with_state(&find)??);
+        while let Some((tier, &place)) = content.segment_location() {
+            let read = context.read_message(store, tier, &place);
+            // A compaction may have moved it meanwhile.
+            content = self.with_state(&find)??;
+            if content.segment_location() != Some((tier, &place)) {
+                continue;
+            }
+            match (&read, tier) {
+                (Ok(_), _) => {}
+                (Err(error), Tier::Durable) => {
+                    context
+                        .storage
+                        .segments()
+                        .mark_damaged(store, place.segment, error)
+                }
+                (Err(error), Tier::Paged) => {
+                    tracing::error!(%store, %error, "failed to read a message from its segment file");
+                }
+            }
+            return Some(read.ok().map(LoadedBlob::read));
         }
-        read.ok().map(LoadedBlob::read)
+        Some(context.load_blob(store, &content))
+    }
+
+    /// Like `load_or_mark`, for the live message with this id.
+    pub(crate) fn load_entry(
+        &self,
+        context: &QueueContext,
+        id: EntryId,
+    ) -> Option<Option<LoadedBlob>> {
+        self.load_or_mark(context, |state| {
+            Some(state.machine.entry(id)?.content.into_owned())
+        })
     }
 
     /// Returns one batch of this node's intact copies of these messages, for another node. Blocks.
     pub(crate) fn read_copies(&self, context: &QueueContext, ids: &[u64]) -> Vec<(u64, Bytes)> {
         let (mut copies, mut bytes) = (Vec::new(), 0);
         for id in ids.iter().take(BATCH_MESSAGES_MAX) {
-            let loaded = self.with_state(|state| {
-                self.load_or_mark(context, &state.machine.entry(EntryId(*id))?.content)
-            });
+            let loaded = self.load_entry(context, EntryId(*id));
             if let Some(copy) = loaded.flatten().map(|loaded| loaded.bytes()) {
                 bytes += copy.len() as u64;
                 copies.push((*id, copy));

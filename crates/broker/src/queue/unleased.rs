@@ -30,10 +30,13 @@ impl Queue {
         context: &QueueContext,
         first: EntryId,
     ) -> Option<(EntryId, Option<LoadedBlob>)> {
-        // The lock is held for the read, because a compaction may move the message.
-        let state = self.lock()?;
-        let entry = state.machine.live_from(first).next()?;
-        Some((entry.id, context.load_blob(self.store(), &entry.content)))
+        loop {
+            let id = self.with_state(|state| Some(state.machine.live_from(first).next()?.id))??;
+            // It may leave the queue during the read.
+            if let Some(loaded) = self.load_entry(context, id) {
+                return Some((id, loaded));
+            }
+        }
     }
 
     /// Counts messages that leave with the queue, but for another reason than its deletion.

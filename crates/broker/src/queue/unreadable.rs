@@ -5,8 +5,7 @@
 //! repair has stalled, the message is *set aside*: it is delayed, so that the others pass it, and
 //! retried because the error may be temporary.
 //!
-//! An unreadable message that is paged out, or that a length limit delivers, is assigned all the same.
-//! Its delivery is taken back first.
+//! A message whose bytes are read but cannot be parsed is already assigned. Its delivery is taken back first.
 
 use std::collections::VecDeque;
 
@@ -29,7 +28,6 @@ const STALLED_DELAY: Millis = Millis(30_000);
 pub(crate) struct UnreadableDelivery {
     channel: ChannelId,
     entry: EntryId,
-    content: MessageRef,
 }
 
 impl UnreadableDelivery {
@@ -37,7 +35,6 @@ impl UnreadableDelivery {
         Self {
             channel: delivery.channel,
             entry: delivery.entry,
-            content: delivery.content.clone(),
         }
     }
 }
@@ -97,7 +94,6 @@ impl Queue {
             match self.read_or_fetch(context, ahead, place) {
                 Read::Loaded(loaded) => ahead.offered.push_back((entry, loaded)),
                 Read::Pending(_) => return Pause::UNREADABLE,
-                Read::Unreadable if place.0 == Tier::Paged => {}
                 Read::Unreadable => {
                     deferred.damaged = Some(entry);
                     return Pause::UNREADABLE;
@@ -132,9 +128,8 @@ impl Queue {
             return false;
         }
         let (id, delivered, acquired) = (entry.id, entry.delivery_count, entry.acquired_count);
-        let content = entry.content.into_owned();
         let until = Some(now + self.retry_delay());
-        self.on_set_aside(context, state, now, &content, true);
+        self.on_set_aside(context, state, now, true);
         state
             .machine
             .restore_returned(id, delivered, acquired, until)
@@ -149,16 +144,11 @@ impl Queue {
         now: Timestamp,
         unreadable: &[UnreadableDelivery],
     ) {
-        for UnreadableDelivery {
-            channel,
-            entry,
-            content,
-        } in unreadable
-        {
+        for UnreadableDelivery { channel, entry } in unreadable {
             let (machine, effects) = state.machine_and_effects();
             let is_kept =
                 machine.delay_unreadable(*channel, *entry, now + self.retry_delay(), effects);
-            self.on_set_aside(context, state, now, content, is_kept);
+            self.on_set_aside(context, state, now, is_kept);
         }
     }
 
@@ -177,9 +167,12 @@ impl Queue {
         context: &QueueContext,
         state: &mut QueueState,
         now: Timestamp,
-        content: &MessageRef,
         is_kept: bool,
     ) {
+        let error = state
+            .read_ahead
+            .as_mut()
+            .and_then(|ahead| ahead.error.take());
         let throttles = state.throttles.get_or_insert_default();
         throttles
             .retries
@@ -188,7 +181,8 @@ impl Queue {
         if let Some(messages) = throttles.unreadable.add(now, 1)
             && !self.has_other_copies()
         {
-            let why = context.why_unreadable(self.store(), content);
+            let why =
+                error.unwrap_or_else(|| "the stored bytes are not a valid message".to_owned());
             context.report_incident(self, IncidentKind::MessagesUnreadable { messages, why });
         }
     }

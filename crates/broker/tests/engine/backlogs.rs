@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use amqp::Value;
 use broker::BrokerOptions;
 use parking_lot::RwLock;
 use storage::{Disk, DiskFile, DiskLock, RealDisk};
@@ -107,11 +108,19 @@ async fn fill(client: &mut Client, queues: &[String], each: u64) {
     client.confirmed(each * queues.len() as u64).await;
 }
 
-// The runtime has one thread, so a read on it would stop the test.
-#[tokio::test]
+const BACKLOG: u64 = 2_000;
+
+/// Publishes `more` messages and then one to `q` while its backlog cannot be read. Returns the
+/// `count` bodies that a consumer of `consumed` gets afterwards. The backlog starts with number 1.
+///
+/// The callers' runtime has one thread, so a read on it would stop the test.
 #[allow(clippy::await_holding_lock, reason = "the lock is the stall")]
-async fn a_queue_confirms_publishes_while_its_consumer_waits_for_the_disk() {
-    const BACKLOG: u64 = 2_000;
+async fn publish_during_stall(
+    arguments: &[(&str, Value)],
+    more: u64,
+    consumed: &str,
+    count: u64,
+) -> Vec<String> {
     let (dir, disk) = (tempfile::tempdir().unwrap(), GatedDisk::default());
     let options = || {
         let mut options = small_files(dir.path());
@@ -120,7 +129,8 @@ async fn a_queue_confirms_publishes_while_its_consumer_waits_for_the_disk() {
     };
     let broker = open_with(options()).await;
     let mut publisher = Client::connect(&broker);
-    publisher.declare("q", true, &quorum()).await;
+    publisher.declare("q", true, arguments).await;
+    publisher.declare("dead", true, &[]).await;
     fill(&mut publisher, &["q".to_owned()], BACKLOG).await;
     stop(broker, publisher).await;
     let broker = open_with(options()).await;
@@ -128,21 +138,52 @@ async fn a_queue_confirms_publishes_while_its_consumer_waits_for_the_disk() {
     assert_eq!(consumer.get("q").await.unwrap().0, body(0));
 
     let stall = disk.gate.write();
-    consumer.consume("q", "c", true).await;
+    consumer.consume(consumed, "c", true).await;
+    fill(&mut publisher, &["q".to_owned()], more).await;
     until("a read waits", || {
         disk.waiting_reads.load(Ordering::SeqCst) > 0
     })
     .await;
-    fill(&mut publisher, &["q".to_owned()], 1).await;
+    fill(&mut Client::connect(&broker), &["q".to_owned()], 1).await;
     assert_eq!(consumer.take_sent_now(), []);
     drop(stall);
 
-    let delivered = consumer.take_sent(BACKLOG as usize).await.into_iter();
-    let bodies = delivered.map(|sent| match sent {
+    let delivered = consumer.take_sent(count as usize).await.into_iter();
+    Vec::from_iter(delivered.map(|sent| match sent {
         Sent::Deliver { body, .. } => body,
         other => panic!("expected a delivery, got {other:?}"),
-    });
-    assert!(bodies.eq((1..BACKLOG).chain([0]).map(body)));
+    }))
+}
+
+fn limited(kind: &'static str) -> [(&'static str, Value); 5] {
+    [
+        ("x-queue-type", Value::from(kind)),
+        ("x-max-length", Value::I64(BACKLOG as i64)),
+        ("x-overflow", Value::from("drop-head")),
+        ("x-dead-letter-exchange", Value::from("")),
+        ("x-dead-letter-routing-key", Value::from("dead")),
+    ]
+}
+
+#[tokio::test]
+async fn a_queue_confirms_publishes_while_its_consumer_waits_for_the_disk() {
+    let bodies = publish_during_stall(&quorum(), 1, "q", BACKLOG + 1).await;
+    assert!(bodies.into_iter().eq((1..BACKLOG).chain([0, 0]).map(body)));
+}
+
+#[tokio::test]
+async fn a_queue_confirms_publishes_while_its_dead_letters_wait_for_the_disk() {
+    for kind in ["classic", "quorum"] {
+        let bodies = publish_during_stall(&limited(kind), 10, "dead", 10).await;
+        assert_eq!(bodies, Vec::from_iter((1..=10).map(body)), "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn a_length_limit_drops_nothing_that_a_consumer_awaits_from_the_disk() {
+    let bodies = publish_during_stall(&limited("classic"), 10, "q", BACKLOG + 10).await;
+    let expected = (1..BACKLOG).chain(0..10).chain([0]);
+    assert!(bodies.into_iter().eq(expected.map(body)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

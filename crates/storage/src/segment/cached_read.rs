@@ -1,13 +1,14 @@
 //! Reads items without waiting for the disk, for threads that serve clients.
 //!
 //! [`SegmentStore::read_cached`] uses only the page cache. After a miss, the caller lets another thread
-//! call [`SegmentStore::fetch`], and tries again.
+//! call [`SegmentStore::fetch`].
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use super::{SegmentBuffer, SegmentStore};
 use crate::disk::DiskFile;
+use crate::error::Result;
 use crate::location::{Location, StoreId};
 
 /// What is prefetched after a miss, as a multiple of the read's size, and at least in bytes.
@@ -28,13 +29,22 @@ impl SegmentStore {
             .ok()
     }
 
-    /// Brings what `read_ahead` would read into the page cache, and starts to read what follows. Blocks.
-    /// Errors are left to that read.
-    pub fn fetch(&self, store: StoreId, first: &Location, bytes_max: usize) {
+    /// Like [`SegmentStore::read_ahead`], and starts to bring what follows into the page cache. Blocks.
+    /// Fails unless the buffer has an intact copy of the first item.
+    pub fn fetch(
+        &self,
+        store: StoreId,
+        first: &Location,
+        bytes_max: usize,
+    ) -> Result<SegmentBuffer> {
         if let Ok(file) = self.files.get((store, first.segment)) {
             let ahead = (PREFETCH_FACTOR * bytes_max as u64).max(PREFETCH_BYTES_MIN);
             file.prefetch(first.offset.into(), u64::from(first.len) + ahead);
-            drop(self.read_ahead(store, first, bytes_max));
+        }
+        match self.read_ahead(store, first, bytes_max) {
+            Ok(buffer) if buffer.get(first).is_some() => Ok(buffer),
+            // The failure may concern only the items that follow.
+            _ => self.read_alone(store, first).map(|(_, buffer)| buffer),
         }
     }
 }

@@ -476,17 +476,15 @@ pub(super) fn load_message(
     ahead: &mut Option<SegmentBuffer>,
 ) -> Result<Option<SnapshotMessage>, SnapshotError> {
     let id = listed.id;
-    // A compaction may have moved the message. Retry under the queue's lock, which keeps it in
-    // place.
+    // A compaction may have moved the message since it was listed.
     let again = || {
-        queue.with_state(|state| {
+        queue.load_or_mark(replication.context(), |state| {
             let removed = pending_removals(replication, queue, state, id..=id).remove(&id);
             let entry = state.machine.entry(id);
-            let content = entry
+            entry
                 .map(|entry| entry.content.into_owned())
-                .or(removed.map(|removed| removed.content))?;
-            Some(queue.load_or_mark(replication.context(), &content))
-        })?
+                .or(removed.map(|removed| removed.content))
+        })
     };
     let read = match &listed.content {
         MessageRef::Stored(place) => {

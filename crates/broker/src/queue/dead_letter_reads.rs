@@ -1,0 +1,108 @@
+//! Reads the dead letters that are on disk, without making the queue wait.
+//!
+//! The state machine keeps such a message, and those that die after it, as pending dead letters until
+//! it has been read. So they keep their order, and survive a restart or a change of leader.
+
+use broker_core::Timestamp;
+use broker_core::queue::{EntryId, EntryState, WORK_PER_CALL_MAX};
+
+use super::context::QueueContext;
+use super::observer::QueueEvent;
+use super::read_ahead::Read;
+use super::{Deferred, Queue, QueueState};
+use crate::format::delivery_state::RequeueState;
+
+/// A turn ends with the dead letter that reaches this size.
+const TURN_BYTES: u64 = 4 << 20;
+
+impl Queue {
+    /// Logs the death of a message that stays in the queue only until it has been read.
+    #[inline(never)]
+    pub(super) fn record_unread_dead_letter(
+        &self,
+        context: &QueueContext,
+        state: &mut QueueState,
+        id: EntryId,
+    ) {
+        let entry = state.machine.entry(id);
+        let found = entry.map(|entry| (entry.state, (entry.delivery_count, entry.acquired_count)));
+        if let Some((EntryState::DeadLettering { reason }, counts)) = found {
+            context.observe(self.id, || QueueEvent::Died(id, reason));
+            self.record_requeue(
+                context,
+                state,
+                id,
+                counts,
+                RequeueState::DeadLetterPending(reason),
+            );
+        }
+    }
+
+    /// Passes on the next dead letters, up to one that must be fetched.
+    #[inline]
+    pub(super) fn read_dead_letters(
+        &self,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        deferred: &mut Deferred,
+    ) {
+        if state.machine.next_unread_dead_letter().is_some() {
+            self.read_turn(context, now, state, deferred);
+        }
+        if let Some(ahead) = &mut state.read_ahead {
+            ahead
+                .dead_letters
+                .take_if(|_| state.machine.counts().dead_lettering == 0);
+        }
+    }
+
+    #[inline(never)]
+    fn read_turn(
+        &self,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        deferred: &mut Deferred,
+    ) {
+        let (mut messages, mut bytes, mut effects) = (0, 0, Vec::new());
+        let mut must_continue = false;
+        while let Some((id, content)) = state.machine.next_unread_dead_letter() {
+            if messages == WORK_PER_CALL_MAX || bytes >= TURN_BYTES {
+                must_continue = true;
+                break;
+            }
+            let loaded = match content.segment_location() {
+                None => context.load_blob(self.store(), &content),
+                Some((tier, place)) => {
+                    bytes += u64::from(place.len);
+                    let ahead = state.read_ahead.get_or_insert_default();
+                    let ahead = ahead.dead_letters.get_or_insert_default();
+                    match self.read_or_fetch(context, ahead, (tier, *place)) {
+                        Read::Loaded(loaded) => Some(loaded),
+                        Read::Unreadable => None,
+                        Read::Pending(_) => break,
+                    }
+                }
+            };
+            messages += 1;
+            state
+                .machine
+                .decide_dead_letter(loaded.is_some(), &mut effects);
+            state.dead_letters.get_or_insert_default().read = Some((id, loaded));
+            for effect in effects.drain(..) {
+                self.execute_effect(context, state, effect, deferred);
+            }
+            // A removal may have made the next message of its group ready.
+            must_continue = state.machine.has_groups();
+        }
+        self.log_removals(context, state);
+        if state.checkpoint.needs_merge() {
+            state.merge_removed_ranges();
+        }
+        if must_continue && now < state.deadline {
+            state.deadline = now;
+            context.timers.schedule(now, self.id);
+        }
+    }
+}
