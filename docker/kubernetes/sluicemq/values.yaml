@@ -1,8 +1,21 @@
 # Default values. docs/kubernetes.md explains secrets, probes and rolling updates.
 # Keys follow the common RabbitMQ chart where they mean the same.
 
+# Refuse unknown keys, wrong types and values without effect. If false, Helm's notes warn about
+# unknown keys and values without effect.
+strictValues: false
+
+global:
+  # The storage class if persistence.storageClass is empty.
+  storageClass: ""
+  compatibility:
+    openshift:
+      # Leave the user and group ids to OpenShift: force, auto (if Helm finds its API) or disabled.
+      adaptSecurityContext: disabled
+
 image:
-  # Build the image from docker/Dockerfile and push it to a registry that the cluster can reach.
+  # A released chart names the released image. Otherwise build docker/Dockerfile, and push the image
+  # to a registry that the cluster can reach.
   repository: sluicemq
   tag: "0.4.0"
   pullPolicy: IfNotPresent
@@ -82,11 +95,29 @@ service:
     metrics: 15692
     # Links between nodes.
     dist: 25672
+  # Whether the Service has the ports amqp, amqpTls, manager, managerTls and metrics.
+  portEnabled: true
+  tlsPortEnabled: true
+  managerPortEnabled: true
+  managerTlsPortEnabled: true
+  metricsPortEnabled: true
+  # The networks that may use a Service of type LoadBalancer, such as [10.0.0.0/8]. Empty allows all.
+  loadBalancerSourceRanges: []
   annotations: {}
+
+networkPolicy:
+  # Admit clients only to the ports of the Service, and only the nodes to the links between them.
+  enabled: false
+  # If false, a client must be a pod of this namespace with the label FULLNAME-client: "true".
+  allowExternal: true
+  # Additional ingress rules, in Kubernetes' own format.
+  extraIngress: []
 
 persistence:
   # If false, each pod uses an emptyDir, and its data is deleted with the pod.
   enabled: true
+  # A PersistentVolumeClaim to use instead of a new one. It needs replicaCount 1.
+  existingClaim: ""
   storageClass: ""
   accessModes: [ReadWriteOnce]
   size: 8Gi
@@ -140,10 +171,14 @@ livenessProbe: {initialDelaySeconds: 5, periodSeconds: 10, timeoutSeconds: 5, fa
 readinessProbe: {initialDelaySeconds: 1, periodSeconds: 5, timeoutSeconds: 3, failureThreshold: 3}
 
 metrics:
-  # Expose the metrics port on the Service. The pods always open it, because the probes use it.
+  # Expose the metrics port on a Service. The pods always open it, because the probes use it.
   enabled: true
   serviceMonitor:
     # Create a ServiceMonitor for the Prometheus Operator.
     enabled: false
     interval: 15s
+    labels: {}
+  prometheusRule:
+    # Create a PrometheusRule with the rules of alerts.yaml. It needs the ServiceMonitor.
+    enabled: false
     labels: {}

@@ -52,3 +52,15 @@ fractions, and numbers with more digits than a float keeps.
 {{- end -}}
 {{- $text -}}
 {{- end -}}
+
+{{/*
+The scalar at a dotted path as text, or nothing; takes (list ROOT PATH). In values for an earlier
+chart, the maps on the way may be missing or of another type.
+*/}}
+{{- define "sluicemq.optional" -}}
+{{- $value := (first .).Values -}}
+{{- range splitList "." (last .) -}}
+{{- $value = get (ternary $value dict (kindIs "map" $value)) . -}}
+{{- end -}}
+{{- include "sluicemq.text" $value -}}
+{{- end -}}

@@ -40,7 +40,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- include "sluicemq.pullSecrets" . | nindent 6 }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      securityContext: {{- include "sluicemq.securityContext" (list . .Values.podSecurityContext) | nindent 8 }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- include "sluicemq.stringMap" . | nindent 8 }}
       {{- end }}
@@ -51,11 +51,11 @@ spec:
         - name: sluicectl
           image: {{ include "sluicemq.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
+          securityContext: {{- include "sluicemq.securityContext" (list . .Values.containerSecurityContext) | nindent 12 }}
           command: [/usr/bin/sluicectl, --timeout, "{{ $timeout }}", cluster, resize, {{ $step }}]
           args: [{{ include "sluicemq.nodes" . | quote }}]
           env:
-            - {name: SLUICECTL_URL, value: "http://{{ $name }}:{{ .Values.service.ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
+            - {name: SLUICECTL_URL, value: "http://{{ include "sluicemq.serviceWith" (list . "http-stats") }}:{{ .Values.service.ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
             - {name: SLUICECTL_USER, value: {{ include "sluicemq.string" ($scaling.username | default $auth.username) }}}
             - name: SLUICECTL_PASSWORD
               valueFrom:

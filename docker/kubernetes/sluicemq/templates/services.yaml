@@ -1,5 +1,6 @@
 {{- $name := include "sluicemq.fullname" . }}
 {{- $ports := .Values.service.ports }}
+{{- if include "sluicemq.servicePorts" . }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,16 +10,31 @@ metadata:
 spec:
   type: {{ .Values.service.type }}
   selector: {{- include "sluicemq.selector" . | nindent 4 }}
+  {{- if and (eq (toString .Values.service.type) "LoadBalancer") .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{- toYaml .Values.service.loadBalancerSourceRanges | nindent 4 }}
+  {{- end }}
+  ports: {{- include "sluicemq.servicePorts" . | trim | nindent 4 }}
+{{- end }}
+{{- $manager := not (include "sluicemq.publishes" (list . "http-stats")) }}
+{{- $metrics := and .Values.metrics.enabled (not (include "sluicemq.publishes" (list . "metrics"))) }}
+{{- if or $manager $metrics }}
+---
+# The ports that the main Service leaves out, and that the scaling jobs and Prometheus need.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-internal
+  labels: {{- include "sluicemq.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "sluicemq.selector" . | nindent 4 }}
   ports:
-    - {name: amqp, port: {{ $ports.amqp }}, targetPort: amqp}
+    {{- if $manager }}
     - {name: http-stats, port: {{ $ports.manager }}, targetPort: http-stats}
-    {{- if .Values.auth.tls.enabled }}
-    - {name: amqp-tls, port: {{ $ports.amqpTls }}, targetPort: amqp-tls}
-    - {name: https-stats, port: {{ $ports.managerTls }}, targetPort: https-stats}
     {{- end }}
-    {{- if .Values.metrics.enabled }}
+    {{- if $metrics }}
     - {name: metrics, port: {{ $ports.metrics }}, targetPort: metrics}
     {{- end }}
+{{- end }}
 ---
 # Gives each pod a DNS name. Pods that are not ready are included, because nodes must reach each
 # other to become ready.

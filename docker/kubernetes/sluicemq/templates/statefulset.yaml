@@ -7,6 +7,10 @@
 {{- if and $clustered (eq (toString .Values.podManagementPolicy) "OrderedReady") }}
 {{- fail "podManagementPolicy OrderedReady cannot start a cluster, because the first pod is not ready without the others; use Parallel" }}
 {{- end }}
+{{- if and .Values.strictValues (include "sluicemq.ignoredValues" .) }}
+{{- fail (print "strictValues refuses these values:" (include "sluicemq.ignoredValues" . | replace "WARNING: " "- ")) }}
+{{- end }}
+{{- $existingClaim := and (not $clustered) .Values.persistence.existingClaim }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -38,7 +42,7 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ include "sluicemq.string" . }}
       {{- end }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      securityContext: {{- include "sluicemq.securityContext" (list . .Values.podSecurityContext) | nindent 8 }}
       {{- if .Values.affinity }}
       affinity: {{- toYaml .Values.affinity | nindent 8 }}
       {{- else if eq (toString .Values.podAntiAffinityPreset) "hard" }}
@@ -71,7 +75,7 @@ spec:
         - name: sluicemq
           image: {{ include "sluicemq.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          securityContext: {{- toYaml .Values.containerSecurityContext | nindent 12 }}
+          securityContext: {{- include "sluicemq.securityContext" (list . .Values.containerSecurityContext) | nindent 12 }}
           {{- if $clustered }}
           # The node number is the pod's ordinal, the last part of its name, plus one.
           command: ["/bin/sh", "-c"]
@@ -110,6 +114,9 @@ spec:
             - {name: SLUICEMQ__LISTENERS__MANAGEMENT_TLS, value: "{{ $ports.managerTls }}"}
             - {name: SLUICEMQ__TLS__CERTIFICATE, value: /etc/sluicemq-tls/tls.crt}
             - {name: SLUICEMQ__TLS__PRIVATE_KEY, value: /etc/sluicemq-tls/tls.key}
+            {{- end }}
+            {{- with include "sluicemq.unknownKeysVariable" . }}
+            {{ . }}
             {{- end }}
             {{- with .Values.extraEnvVars }}
             {{- include "sluicemq.environment" . | nindent 12 }}
@@ -169,17 +176,20 @@ spec:
         {{- if not .Values.persistence.enabled }}
         - name: data
           emptyDir: {}
+        {{- else if $existingClaim }}
+        - name: data
+          persistentVolumeClaim: {claimName: {{ include "sluicemq.string" $existingClaim }}}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  {{- if .Values.persistence.enabled }}
+  {{- if and .Values.persistence.enabled (not $existingClaim) }}
   volumeClaimTemplates:
     - metadata:
         name: data
       spec:
         accessModes: {{- toYaml .Values.persistence.accessModes | nindent 10 }}
-        {{- with .Values.persistence.storageClass }}
+        {{- with .Values.persistence.storageClass | default (include "sluicemq.optional" (list $ "global.storageClass")) }}
         storageClassName: {{ include "sluicemq.string" . }}
         {{- end }}
         resources:

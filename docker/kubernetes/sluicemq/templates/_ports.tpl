@@ -1,0 +1,30 @@
+{{/*
+The ports of the main Service, as a YAML list. A port stays unless its switch is false, because
+`helm upgrade --reuse-values` from an earlier chart leaves the switches unset.
+*/}}
+{{- define "sluicemq.servicePorts" -}}
+{{- $service := .Values.service -}}
+{{- $tls := .Values.auth.tls.enabled -}}
+{{- range list
+  (dict "name" "amqp" "key" "amqp" "switch" $service.portEnabled "exists" true)
+  (dict "name" "http-stats" "key" "manager" "switch" $service.managerPortEnabled "exists" true)
+  (dict "name" "amqp-tls" "key" "amqpTls" "switch" $service.tlsPortEnabled "exists" $tls)
+  (dict "name" "https-stats" "key" "managerTls" "switch" $service.managerTlsPortEnabled "exists" $tls)
+  (dict "name" "metrics" "key" "metrics" "switch" $service.metricsPortEnabled "exists" .Values.metrics.enabled) -}}
+{{- if and .exists (ne (toString .switch) "false") }}
+- {name: {{ .name }}, port: {{ get $service.ports .key }}, targetPort: {{ .name }}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if the main Service has a port; takes (list ROOT PORT_NAME). */}}
+{{- define "sluicemq.publishes" -}}
+{{- range include "sluicemq.servicePorts" (first .) | fromYamlArray -}}
+{{- if eq .name (last $) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The name of the Service that has the port http-stats or metrics; takes (list ROOT PORT_NAME). */}}
+{{- define "sluicemq.serviceWith" -}}
+{{- include "sluicemq.fullname" (first .) }}{{ if not (include "sluicemq.publishes" .) }}-internal{{ end -}}
+{{- end -}}
