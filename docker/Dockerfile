@@ -37,10 +37,14 @@ RUN find crates -name '*.rs' -exec touch {} + \
  && cp "$(gcc -print-file-name=libgcc_s.so.1)" /out/lib/ \
  && cp /etc/ssl/certs/ca-certificates.crt /out/lib/ \
  && sh config/packaging/notices >/out/lib/sluicemq-licences/THIRD-PARTY-NOTICES \
- && for package in libgcc-s1 ca-certificates; do \
+ && for package in libc6 libgcc-s1 ca-certificates; do \
       cp "/usr/share/doc/$package/copyright" "/out/lib/sluicemq-licences/$package" || exit; \
     done \
- && cp LICENSE /usr/share/common-licenses/GPL-3 /usr/share/common-licenses/MPL-2.0 /out/lib/sluicemq-licences/
+ && for licence in GPL-2 GPL-3 LGPL-2.1 MPL-2.0; do \
+      cp "/usr/share/common-licenses/$licence" /out/lib/sluicemq-licences/ || exit; \
+    done \
+ && cp config/packaging/base-image-notice /out/lib/sluicemq-licences/BASE-IMAGE-NOTICE \
+ && cp LICENSE /out/lib/sluicemq-licences/
 
 # The default is repeated because buildah 1.28 ignores ARG defaults when it looks for unused
 # stages, and would skip `build`.
@@ -48,7 +52,7 @@ FROM ${BINARIES:-build} AS binaries
 
 FROM ${BASE_IMAGE} AS final
 LABEL org.opencontainers.image.title="SluiceMQ" \
-      org.opencontainers.image.licenses="Apache-2.0" \
+      org.opencontainers.image.licenses="Apache-2.0 AND GPL-2.0-only AND LGPL-2.1-or-later AND GPL-3.0-or-later WITH GCC-exception-3.1 AND MPL-2.0" \
       org.opencontainers.image.description="AMQP 0-9-1 broker with quorum-style queues"
 COPY --from=binaries /out/lib/ /usr/lib/
 COPY --from=binaries /out/sluicemq /out/sluicectl /usr/bin/

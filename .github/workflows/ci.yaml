@@ -18,7 +18,12 @@ jobs:
     container:
       image: rust:1.95-bookworm
       # The tests make network namespaces and start a container engine, whose files cannot be on an overlay.
-      options: --privileged --init --volume /tmp
+      # Its memory limits need the host's control groups.
+      options: --privileged --init --volume /tmp --cgroupns host
+      env:
+        # The runner mounts the socket of the host's engine, whose ports and files are not this
+        # container's. No engine answers here, so docker/test starts its own.
+        DOCKER_HOST: unix:///run/no-engine.sock
     steps:
       - uses: actions/checkout@v4
         with:
@@ -46,7 +51,9 @@ jobs:
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
       - run: .ci/prepare release
-      - run: config/packaging/release --tag "$GITHUB_REF_NAME" --output target/release-files
+      - run: config/packaging/release --tag "$GITHUB_REF_NAME" --image "$IMAGE" --output target/release-files
+        env:
+          IMAGE: ${{ vars.IMAGE }}
       - uses: actions/upload-artifact@v4
         with:
           name: release-files
@@ -62,6 +69,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
+      - run: .ci/run --only setup # The client that tests the image.
       - run: .ci/publish image "$GITHUB_REF_NAME" ${{ matrix.architecture }}
         env:
           IMAGE: ${{ vars.IMAGE }}

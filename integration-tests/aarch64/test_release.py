@@ -48,7 +48,8 @@ def checksums_cover_every_file():
 
 
 def the_chart_renders():
-    assert "kind: StatefulSet" in run("helm", "template", one("*.tgz"))
+    manifests = run("helm", "template", one("*.tgz"))
+    assert "kind: StatefulSet" in manifests and 'image: "registry.example.com/mq:' in manifests
 
 
 def each_component_has_a_notice():

@@ -1,6 +1,7 @@
 """Runs the workflow's scripts. The programs that they call only record their arguments."""
 
 import hashlib
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -19,12 +20,20 @@ class Workflow(unittest.TestCase):
             program = self.directory / name
             program.write_text(f'#!/bin/sh\necho "{name} $*" >>{self.calls}\ncat >/dev/null\n')
             program.chmod(0o755)
+        # The scripts run in a tree whose docker/test is a stand-in too.
+        self.root = self.directory / "checkout"
+        shutil.copytree(ROOT / ".ci", self.root / ".ci")
+        (self.root / "config").symlink_to(ROOT / "config")
+        test = self.root / "docker/test"
+        test.parent.mkdir()
+        test.write_text(f'#!/bin/sh\necho "test $*" >>{self.calls}\nexit ${{TEST_STATUS:-0}}\n')
+        test.chmod(0o755)
 
     def run_script(self, command, **variables):
         self.calls.write_text("")
         script, *arguments = command.split()
         ran = subprocess.run(
-            [ROOT / script, *arguments],
+            [self.root / script, *arguments],
             env={
                 "PATH": f"{self.directory}:{Path(sys.executable).parent}:/usr/bin:/bin",
                 **variables,
@@ -58,6 +67,23 @@ class Workflow(unittest.TestCase):
         )
         self.assertNotEqual(ran.returncode, 0)
         self.assertNotIn("push", calls)
+
+    def test_an_image_that_fails_its_test_is_not_pushed(self) -> None:
+        ran, calls = self.run_script(".ci/publish image v1.2.3 amd64", TEST_STATUS="1", **LOGIN)
+        self.assertNotEqual(ran.returncode, 0)
+        self.assertEqual(calls.splitlines()[-1], f"test --image {LOGIN['IMAGE']}:1.2.3-amd64")
+
+    def test_git_accepts_the_checkout_of_another_user(self) -> None:
+        (self.directory / "git").unlink()
+        config = {"GIT_CONFIG_SYSTEM": str(self.directory / "gitconfig")}
+        foreign = {**config, "GIT_TEST_ASSUME_DIFFERENT_OWNER": "1"}
+        subprocess.run(["git", "init", "--quiet", self.root], env=config, check=True)
+        self.run_script(".ci/prepare test", **foreign)
+        subprocess.run(["git", "-C", self.root, "ls-files"], env=foreign, check=True)
+
+    def test_an_image_name_with_a_tag_is_refused(self) -> None:
+        ran, _ = self.run_script("config/packaging/release --image registry.example.com/mq:1")
+        self.assertIn("without a tag", ran.stderr)
 
     def test_only_intact_files_are_published(self):
         files = self.directory / "files"
