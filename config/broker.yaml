@@ -514,6 +514,9 @@ quorum:
   # Whether consumer-timeout in a policy or in a virtual host's defaults also applies to classic
   # queues. With false they never time out, as in RabbitMQ 4.3. Scope: shared.
   consumer_timeout_in_classic_queues: true
+  # Whether delayed-retry-type in a policy or in a virtual host's defaults also applies to classic
+  # queues. With false they ignore it, as in RabbitMQ 4.3. Scope: shared.
+  delayed_retry_in_classic_queues: true
   # How often a message can be requeued: a number or unlimited. After that it is dead-lettered,
   # so that it cannot crash consumers forever. Scope: shared.
   delivery_limit: 20
@@ -639,7 +642,7 @@ shutdown:
 compatibility:
   # Whether the broker behaves as RabbitMQ 4.3 where an application can notice a difference. With
   # true, these keys of `quorum` get other defaults: consumer_timeout_action cancel,
-  # consumer_timeout_in_classic_queues false, delivery_limit_counts failures and
-  # delivery_limit_cycles drop. A key that any source sets keeps that value, so leave those four
-  # out of a copy of this file. Scope: shared.
+  # consumer_timeout_in_classic_queues false, delayed_retry_in_classic_queues false,
+  # delivery_limit_counts failures and delivery_limit_cycles drop. A key that any source sets keeps
+  # that value, so leave those five out of a copy of this file. Scope: shared.
   rabbitmq: false

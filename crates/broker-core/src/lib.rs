@@ -21,6 +21,7 @@ pub mod exchange;
 pub mod expiration;
 pub mod federation;
 pub mod flow;
+pub mod foreign_settings;
 pub mod grants;
 mod ids;
 mod internal_purpose;

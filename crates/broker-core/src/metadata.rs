@@ -201,6 +201,7 @@ impl DefaultQueueSettings {
         let is_upgraded = features.contains(&Feature::MessageAccounting);
         defaults.default_dead_letter_queue &= is_upgraded;
         defaults.classic_queues_ignore_timeout &= is_upgraded;
+        defaults.classic_queues_ignore_retry &= features.contains(&Feature::CompatibleDeclarations);
         let of_kind = |kind| Arc::new(QueueSettings::of_kind(kind, &defaults));
         Self {
             classic: of_kind(QueueKind::Classic),

@@ -352,7 +352,7 @@ pub enum Refusal {
     #[error("broker forced connection closure with reason 'shutdown'")]
     Shutdown,
     /// No exchange type has this name.
-    #[error("unknown exchange type '{exchange_type}'")]
+    #[error("unknown exchange type '{exchange_type}'{}", crate::foreign_settings::advice([&**exchange_type]))]
     UnknownExchangeType { exchange_type: Box<str> },
     /// The argument is known, but this queue type does not support it.
     #[error("invalid arg '{key}' for queue '{queue}' in vhost '{vhost}' of queue type {}", kind.module_name())]

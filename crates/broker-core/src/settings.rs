@@ -440,6 +440,9 @@ pub struct QuorumDefaults {
     /// Whether `consumer-timeout` in a policy or in vhost defaults has no effect on classic queues.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub classic_queues_ignore_timeout: bool,
+    /// Whether a classic queue has delayed retries only if it was declared with them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub classic_queues_ignore_retry: bool,
 }
 
 fn enabled() -> bool {
@@ -463,6 +466,7 @@ impl Default for QuorumDefaults {
             poison_loop_returns: poison_loop_returns_default(),
             default_dead_letter_queue: true,
             classic_queues_ignore_timeout: false,
+            classic_queues_ignore_retry: false,
         }
     }
 }

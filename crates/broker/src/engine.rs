@@ -38,6 +38,7 @@ pub(crate) mod firehose;
 pub(crate) mod flow_monitor;
 pub(crate) mod hooks;
 mod internal_publish;
+mod key_shares;
 mod maintenance;
 mod memory_monitor;
 mod metadata_events;

@@ -15,7 +15,7 @@
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
-//! | Removing | `effects`, `removal`, `dead_letter`, `purge`, `logged_removal`, `deletion`, `unleased` |
+//! | Removing | `effects`, `removal`, `dead_letter`, `dead_letter_reads`, `purge`, `logged_removal`, `deletion`, `unleased` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
 //! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
@@ -28,6 +28,7 @@ pub(crate) mod commit_turn;
 mod consumers;
 pub(crate) mod context;
 pub(crate) mod dead_letter;
+mod dead_letter_reads;
 mod deletion;
 pub(crate) mod deliver;
 mod delivery_records;
@@ -80,7 +81,6 @@ use broker_core::queue::{
 use broker_core::queue_forecast::RecentArrivals;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
-use parking_lot::MutexGuard;
 use storage::{Location, StoreId, Tier};
 
 use self::admission::{AdmissionControl, Load, QueueSize};
@@ -89,7 +89,7 @@ use self::consumers::LazyClients;
 use self::context::QueueContext;
 use self::dead_letter::OutgoingDeadLetters;
 use self::delivery_watermark::UncommittedState;
-use self::lazy_load::Unloaded;
+use self::lazy_load::{StateGuard, Unloaded};
 use self::log_throttle::LogThrottles;
 use self::read_ahead::{FetchEnd, ReadAhead};
 use self::removal::QueueRemovals;
@@ -384,12 +384,12 @@ impl Queue {
 
     /// Locks the state, and loads it if necessary. Returns `None` for a stream.
     #[inline]
-    fn lock(&self) -> Option<MutexGuard<'_, QueueState>> {
+    fn lock(&self) -> Option<StateGuard<'_>> {
         self.state_lock().map(StateLock::lock)
     }
 
     /// Like `lock`, but does not load the queue's segments.
-    fn lock_unloaded(&self) -> Option<MutexGuard<'_, QueueState>> {
+    fn lock_unloaded(&self) -> Option<StateGuard<'_>> {
         self.state_lock().map(StateLock::lock_unloaded)
     }
 
@@ -600,6 +600,7 @@ impl Queue {
                 break;
             }
         }
+        self.read_dead_letters(context, now, state, deferred);
         let is_at_prefetch = state.machine.is_limited_by_prefetch();
         state.clients.set_at_prefetch(now, is_at_prefetch);
         if state.clients.has_demand_signal() {

@@ -176,6 +176,7 @@ impl Metadata {
             precedence: self.defaults_precedence(record.id),
             defaults: &self.default_settings.defaults,
             has_work_queues: self.has_feature(super::Feature::MessageAccounting),
+            has_revised_work_queues: self.has_revised_work_queues(),
         }
     }
 

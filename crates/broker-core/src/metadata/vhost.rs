@@ -3,7 +3,7 @@
 //! Each binding is recorded at both its source and its destination, so it can be found and removed
 //! from either end without scanning the whole vhost. Callers validate a change before they make it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use amqp::Table;
@@ -16,7 +16,7 @@ use super::record::{
 };
 use crate::exchange::table::{BindingTarget, ExchangeSlot};
 use crate::ids::QueueId;
-use crate::names::{ExchangeName, VhostName};
+use crate::names::{ExchangeName, UserName, VhostName};
 use crate::object_memory::{ObjectKind, ObjectUsage, sizes};
 use crate::policy::{Definition, PolicyList, PolicyOrigin, PolicyScope};
 
@@ -26,6 +26,8 @@ pub struct Vhost {
     name: VhostName,
     pub(super) record: VhostRecord,
     pub(super) limits: Limits,
+    /// The users that have permissions or topic permissions in it.
+    pub(super) users: BTreeSet<UserName>,
     pub(super) policies: PolicyList,
     pub(super) operator_policies: PolicyList,
     pub(super) defaults: Definition,
@@ -52,6 +54,7 @@ impl Vhost {
             name,
             record,
             limits: Limits::new(),
+            users: BTreeSet::new(),
             policies: PolicyList::default(),
             operator_policies: PolicyList::default(),
             defaults: Definition::new(),

@@ -162,11 +162,14 @@ impl Metadata {
                 });
             }
         }
-        for permissions in self.permissions.values_mut() {
-            permissions.remove(vhost);
+        for user in &gone.users {
+            if let Some(held) = self.permissions.get_mut(user) {
+                held.remove(vhost);
+                if held.is_empty() {
+                    self.permissions.remove(user);
+                }
+            }
         }
-        self.permissions
-            .retain(|_, permissions| !permissions.is_empty());
         self.permission_version += 1;
         events.push(MetadataEvent::VhostDeleted {
             vhost: vhost.clone(),

@@ -255,6 +255,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         self.end_all_superseded(|holder| holder == channel);
+        self.end_scheduled_reservations(channel);
         let leases = self.slots.of_channel(channel);
         if leases.is_empty() {
             return;

@@ -15,32 +15,35 @@ pub(super) struct PendingDeadLetters {
     waiting: VecDeque<TablePosition>,
     in_flight: VecDeque<TablePosition>,
     retrying: DelayQueue,
+    /// Those that leave the queue as soon as the driver has read them.
+    pub(super) unread: VecDeque<TablePosition>,
     /// Whether the rules under which they were kept have been replaced.
     pub(super) has_outlived_rules: bool,
 }
 
 impl PendingDeadLetters {
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.in_flight.len() + self.retrying.len()
+        self.waiting.len() + self.in_flight.len() + self.retrying.len() + self.unread.len()
     }
 
     pub(super) fn push(&mut self, place: TablePosition) {
         self.waiting.push_back(place);
     }
 
-    pub(super) fn push_in_flight(&mut self, place: TablePosition) {
-        self.in_flight.push_back(place);
+    /// Keeps the unread dead letters until their outcome is known, like the others.
+    pub(super) fn keep_unread(&mut self) {
+        self.waiting.append(&mut self.unread);
     }
 
-    /// Marks the next waiting dead letter as in flight and returns it, unless the in-flight limit
-    /// is reached.
-    pub(super) fn send_next(&mut self, in_flight_max: usize) -> Option<TablePosition> {
-        if self.in_flight.len() >= in_flight_max {
-            return None;
-        }
-        let place = self.waiting.pop_front()?;
-        self.in_flight.push_back(place);
-        Some(place)
+    /// Returns the next waiting dead letter, unless the in-flight limit is reached.
+    pub(super) fn next_to_send(&self, in_flight_max: usize) -> Option<TablePosition> {
+        let next = self.waiting.front().copied();
+        next.filter(|_| self.in_flight.len() < in_flight_max)
+    }
+
+    /// Marks the next waiting dead letter as in flight.
+    pub(super) fn send_next(&mut self) {
+        self.in_flight.extend(self.waiting.pop_front());
     }
 
     /// Makes an in-flight dead letter the next one to be sent.
@@ -74,18 +77,23 @@ impl PendingDeadLetters {
 
     /// Forgets a dead letter whose message has left the queue.
     pub(super) fn remove(&mut self, place: TablePosition) {
-        if let Some(at) = self.in_flight.iter().position(|sent| *sent == place) {
+        if self.unread.front() == Some(&place) {
+            self.unread.pop_front();
+        } else if let Some(at) = self.in_flight.iter().position(|sent| *sent == place) {
             self.in_flight.remove(at);
         } else if !self.retrying.remove(place)
             && let Some(at) = self.waiting.iter().position(|waiting| *waiting == place)
         {
             self.waiting.remove(at);
+        } else if let Some(at) = self.unread.iter().position(|unread| *unread == place) {
+            self.unread.remove(at);
         }
     }
 
     /// Returns any one pending dead letter.
     pub(super) fn first(&self) -> Option<TablePosition> {
         let oldest = self.in_flight.front().or_else(|| self.waiting.front());
+        let oldest = oldest.or_else(|| self.unread.front());
         oldest.copied().or_else(|| self.retrying.first())
     }
 }

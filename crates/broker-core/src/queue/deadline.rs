@@ -28,13 +28,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.is_suspended {
             return None;
         }
-        if self.trimming {
+        if self.trimming && !self.awaits_reads() {
             return Some(Timestamp(0));
         }
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_due());
         let dead = self.dead_letters.as_ref().and_then(|dead| dead.next_due());
         let moments = [
-            self.next_expiry(),
+            self.next_expiry().filter(|_| !self.awaits_reads()),
             delayed,
             dead,
             self.next_timeout,
@@ -100,7 +100,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// unless the settings enable `expire_anywhere`.
     // rabbitmq: queues, ttl and expiry
     pub fn expire(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if self.is_suspended {
+        if self.is_suspended || self.awaits_reads() {
             return;
         }
         for _ in 0..WORK_PER_CALL_MAX {
@@ -471,16 +471,35 @@ impl<C: ContentHandle> QueueMachine<C> {
         matches!(self.table.get(place)?.state, State::Dead(_)).then_some(place)
     }
 
-    pub(super) fn send_dead_letters(&mut self, out: &mut Effects<C>) {
-        let in_flight_max = if self.is_at_least_once() {
+    pub(super) fn dead_letters_in_flight_max(&self) -> usize {
+        if self.is_at_least_once() {
             DEAD_LETTERS_IN_FLIGHT_MAX
         } else {
             AT_MOST_ONCE_IN_FLIGHT_MAX
-        };
+        }
+    }
+
+    pub(super) fn send_dead_letters(&mut self, out: &mut Effects<C>) {
+        self.send_dead_letters_after_read(None, out);
+    }
+
+    /// Publishes the waiting dead letters, up to one that is on disk and is not `read`.
+    pub(super) fn send_dead_letters_after_read(
+        &mut self,
+        read: Option<TablePosition>,
+        out: &mut Effects<C>,
+    ) {
+        let in_flight_max = self.dead_letters_in_flight_max();
         let Some(dead) = &mut self.dead_letters else {
             return;
         };
-        while let Some(place) = dead.send_next(in_flight_max) {
+        while let Some(place) = dead.next_to_send(in_flight_max) {
+            let next = self.table.get(place);
+            let is_on_disk = next.is_some_and(|next| next.content.disk_address().is_some());
+            if is_on_disk && read != Some(place) {
+                break;
+            }
+            dead.send_next();
             let Some((id, message)) = self.table.cell_mut(place) else {
                 continue;
             };

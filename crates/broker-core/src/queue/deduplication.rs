@@ -48,6 +48,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.keys().is_some_and(|keys| !keys.undecided.is_empty())
     }
 
+    /// Returns the deduplication key of a live message.
+    pub fn deduplication_key_of(&self, id: EntryId) -> Option<KeyHash> {
+        let keys = self.keys()?;
+        let held = keys.held_by(self.table.look_up(id)?).map(|held| held.key);
+        held.or_else(|| keys.undecided.get(&id).map(|arrival| arrival.key))
+    }
+
     /// Returns up to `count` live messages with this deduplication key, from the id `from` on.
     pub fn messages_with_key(&self, key: KeyHash, from: EntryId, count: usize) -> Vec<EntryId> {
         let places = self

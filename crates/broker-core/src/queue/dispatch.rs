@@ -212,6 +212,12 @@ impl<C: ContentHandle> QueueMachine<C> {
             messages: budget.messages.into(),
             bytes: budget.bytes,
         };
+        if self.awaits_reads() {
+            let next = self.next_position().and_then(|next| self.table.get(next));
+            if next.is_some_and(|next| next.expired(now)) {
+                return Some(DispatchEnd::NoCredit);
+            }
+        }
         let spent = match self.dispatch_run(now, (end, most), out, may_take) {
             DispatchStep::Delivered(amount) => amount,
             DispatchStep::Expired => Amount { bytes: 0, ..ONE },

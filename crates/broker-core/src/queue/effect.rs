@@ -107,8 +107,8 @@ pub enum Effect<C> {
         /// All returns.
         acquired_count: u32,
     },
-    /// A replicated message on disk has died, and the rules would not keep it. Read it, and call
-    /// `decide_dead_letter`.
+    /// A message has died that the rules do not keep, but it or an earlier one is on disk. It is a
+    /// pending dead letter until it is read: see `next_unread_dead_letter`.
     ReadDeadLetter(EntryId),
     /// One consumer has returned the same message too often within a minute.
     PoisonLoop {

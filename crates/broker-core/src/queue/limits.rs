@@ -111,7 +111,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         let mut work = WORK_PER_CALL_MAX;
         while self.exceeds_limits(0, 0) {
-            if work == 0 {
+            if work == 0 || self.awaits_reads() {
                 self.trimming = true;
                 return;
             }
@@ -146,19 +146,15 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
-    /// Drops the oldest ready messages until the queue has at most `bytes_max` of ready ones, or
-    /// `WORK_PER_CALL_MAX` are dropped. Returns whether more have to be dropped.
-    pub fn trim_to(&mut self, bytes_max: u64, out: &mut Effects<C>) -> bool {
-        if self.is_suspended {
-            return false;
+    /// Drops a message that no consumer has, if the queue has more than `bytes_max` of those.
+    pub fn drop_above(&mut self, bytes_max: u64, id: super::EntryId, out: &mut Effects<C>) {
+        if !self.is_suspended
+            && self.limited_size().1 > bytes_max
+            && let Some(place) = self.table.find(id)
+            && self.is_waiting(place)
+        {
+            self.dead_letter_or_drop(place, DeathReason::MaxLength, out);
         }
-        for _ in 0..WORK_PER_CALL_MAX {
-            if self.amounts.ready.bytes <= bytes_max {
-                return false;
-            }
-            self.drop_head(out);
-        }
-        true
     }
 
     /// Drops the first ready message, or else the oldest scheduled one.
@@ -171,13 +167,11 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns whether a consumer is waiting for a message that only the caller may deliver.
     fn is_head_held_back(&mut self) -> bool {
-        self.holds_back
+        let next = self.next_position();
+        let is_on_disk = next.is_some_and(|next| self.is_on_disk(next));
+        (is_on_disk || self.holds_back)
             && self.has_waiting_consumer()
-            && (self.has_returned()
-                || self.is_next_id_held_back()
-                || self
-                    .next_position()
-                    .is_some_and(|next| self.is_on_disk(next)))
+            && (is_on_disk || self.has_returned() || self.is_next_id_held_back())
     }
 
     /// Drops the first ready message that no consumer has credit for. Returns whether there is one.

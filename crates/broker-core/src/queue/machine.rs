@@ -162,6 +162,11 @@ impl<C: ContentHandle> QueueMachine<C> {
             dead.has_outlived_rules |= self.rules.may_keep_dead_letters();
         }
         self.rules = QueueRules::new(self.rules.kind, settings);
+        if let Some(dead) = &mut self.dead_letters
+            && self.rules.keeps_dead_letter(DeathReason::Expired)
+        {
+            dead.keep_unread();
+        }
         // rabbitmq: any policy change restarts the idle time of a queue
         self.last_used = self.last_used.max(now);
         // This is a queue argument, not a policy key, and the existing consumers were added under
@@ -182,7 +187,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.is_suspended = is_suspended;
     }
 
-    /// Keeps the length limits from delivering a quorum queue's returned messages, those on disk
+    /// Keeps the length limits from delivering a quorum queue's returned messages
     /// and those with an id of at least `from`, so that the caller alone decides when they are
     /// delivered. `get` does not deliver the last kind either.
     pub fn hold_back(&mut self, from: EntryId) {
@@ -206,9 +211,11 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// The second half of `reconfigure`: removes the messages that the current rules do not allow.
     pub fn enforce_rules(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        // Those that `decide_dead_letter` has kept wait for their repair.
+        // Those that `decide_dead_letter` has kept wait for their repair, and others for their read.
         let is_repairing = |dead: &PendingDeadLetters| {
-            self.holds_back && self.has_dead_letter_exchange() && !dead.has_outlived_rules
+            (self.holds_back || self.has_unread_dead_letters())
+                && self.has_dead_letter_exchange()
+                && !dead.has_outlived_rules
         };
         if !self.rules.may_keep_dead_letters()
             && !self.dead_letters.as_deref().is_some_and(is_repairing)
@@ -415,34 +422,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.keep_dead_letter(place, reason, out);
         } else if self.rules.dead_letter_mode == DeadLetterMode::Drop {
             self.remove_at(place, RemovalReason::of_death(reason), out);
-        } else if self.holds_back && self.is_on_disk(place) {
-            self.unlink(place);
-            if let Some((id, message)) = self.table.cell_mut(place) {
-                message.state = State::Dead(reason);
-                self.amounts.dead.add(message.bytes);
-                self.dead_letters
-                    .get_or_insert_default()
-                    .push_in_flight(place);
-                out.push(Effect::ReadDeadLetter(id));
-            }
         } else {
-            self.dead_letter_once(place, reason, out);
-        }
-    }
-
-    /// Answers [`Effect::ReadDeadLetter`]. An unreadable message is kept as a pending dead letter,
-    /// because its removal would also delete the intact copies of the other members.
-    pub fn decide_dead_letter(&mut self, id: EntryId, is_readable: bool, out: &mut Effects<C>) {
-        let Some(place) = self.table.find(id) else {
-            return;
-        };
-        match self.table.get(place).map(|message| message.state) {
-            Some(State::Dead(reason)) if is_readable => {
-                self.dead_letter_once(place, reason, out);
-                self.send_dead_letters(out);
-            }
-            Some(State::Dead(reason)) => self.keep_dead_letter(place, reason, out),
-            _ => {}
+            self.dead_letter_in_order(place, reason, out);
         }
     }
 
@@ -465,7 +446,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.send_dead_letters(out);
     }
 
-    fn dead_letter_once(
+    pub(super) fn dead_letter_once(
         &mut self,
         place: TablePosition,
         reason: DeathReason,

@@ -166,7 +166,11 @@ impl<C: ContentHandle> QueueMachine<C> {
             message.delivery_count = delivery_count;
             message.acquired_count = acquired_count;
         });
-        self.mark_dead(place, reason);
+        if self.has_dead_letter_exchange() && !self.rules.keeps_dead_letter(reason) {
+            self.mark_unread(place, reason);
+        } else {
+            self.mark_dead(place, reason);
+        }
         true
     }
 

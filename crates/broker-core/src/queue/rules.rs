@@ -100,7 +100,9 @@ impl QueueRules {
                 QueueKind::Quorum | QueueKind::Stream => QUORUM_PRIORITY_MAX,
             },
             max_length: settings.max_length.unwrap_or(u64::MAX),
-            max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
+            max_bytes: settings.max_length_bytes.map_or(u64::MAX, |bytes| {
+                bytes.saturating_add(settings.margin_bytes)
+            }),
             ttl_ms: settings.message_ttl_ms.unwrap_or(NO_LIMIT),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::counts::Amount;
+use super::entry::ChannelId;
 use super::table::TablePosition;
 use crate::time::Timestamp;
 
@@ -13,6 +14,8 @@ const BYTES_PER_MESSAGE: usize = 64;
 pub(super) struct ScheduledMessages {
     by_due: BTreeSet<(Timestamp, TablePosition)>,
     by_position: BTreeMap<TablePosition, Timestamp>,
+    /// The messages that are being moved. They are not in `by_due`.
+    reserved: BTreeMap<TablePosition, ChannelId>,
     amount: Amount,
 }
 
@@ -30,6 +33,7 @@ impl ScheduledMessages {
     pub(super) fn remove(&mut self, place: TablePosition, bytes: u32) {
         if let Some(due) = self.by_position.remove(&place) {
             self.by_due.remove(&(due, place));
+            self.reserved.remove(&place);
             self.amount.sub(bytes);
         }
     }
@@ -41,6 +45,27 @@ impl ScheduledMessages {
     /// Returns the message that is due first, with its time.
     pub(super) fn next(&self) -> Option<(Timestamp, TablePosition)> {
         self.by_due.first().copied()
+    }
+
+    /// Keeps a message from becoming due. Returns false if it is absent or reserved already.
+    pub(super) fn reserve(&mut self, place: TablePosition, channel: ChannelId) -> bool {
+        let due = self.by_position.get(&place).copied();
+        let is_free = due.is_some_and(|due| self.by_due.remove(&(due, place)));
+        if is_free {
+            self.reserved.insert(place, channel);
+        }
+        is_free
+    }
+
+    pub(super) fn reserved_by(&self, place: TablePosition) -> Option<ChannelId> {
+        self.reserved.get(&place).copied()
+    }
+
+    pub(super) fn end_reservations(&mut self, channel: ChannelId) {
+        for (place, _) in self.reserved.extract_if(.., |_, own| *own == channel) {
+            let due = self.by_position.get(&place);
+            self.by_due.extend(due.map(|due| (*due, place)));
+        }
     }
 
     pub(super) fn last_due(&self) -> Option<Timestamp> {

@@ -59,6 +59,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             };
             match done {
                 Some(count) => settled += count as u32,
+                None if how == Settlement::Ack && self.ack_scheduled(channel, *id, out) => {
+                    settled += 1
+                }
                 None => {
                     self.late_settles += 1;
                     self.end_superseded(*id, |holder| holder == channel);

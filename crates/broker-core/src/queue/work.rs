@@ -85,7 +85,7 @@ impl WorkState {
     }
 
     fn is_unused(&self) -> bool {
-        !self.tracks_messages() && self.scheduled.next().is_none() && self.departed.is_empty()
+        !self.tracks_messages() && self.scheduled.oldest().is_none() && self.departed.is_empty()
     }
 }
 
@@ -408,6 +408,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         for id in ids {
             if let Some(place) = self.table.find(*id)
                 && self.is_waiting(place)
+                && self.scheduled_reserved_by(*id).is_none()
             {
                 self.remove_at(place, RemovalReason::DiscardedByOperator, out);
                 removed += 1;

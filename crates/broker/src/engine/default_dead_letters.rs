@@ -88,7 +88,6 @@ impl Engine {
                 persistent: scan.delivery_mode == Some(2),
                 priority: scan.priority,
                 published_at: clock::now(),
-                has_delivery_time: self.has_delivery_time(properties),
                 is_moved: true,
                 ..EntryMeta::default()
             };
@@ -115,7 +114,7 @@ impl Engine {
         let Some(target) = self.default_queue_of(&source.vhost) else {
             return (self.waiting_dead_letters).add(source.id, job.entry, Timestamp::default());
         };
-        let Some(letter) = DeadLetter::with_any_headers(self, source, job) else {
+        let Some(letter) = DeadLetter::with_any_headers(source, job) else {
             return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
         };
         let message = letter.message();

@@ -297,7 +297,7 @@ impl QueueContext {
 
     /// Reads up to `bytes_max` from a message on. If that waits for the disk, another thread takes over
     /// this thread's other tasks.
-    pub(super) fn read_segment(
+    fn read_segment(
         &self,
         store: StoreId,
         tier: Tier,

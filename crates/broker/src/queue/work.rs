@@ -141,6 +141,18 @@ impl Queue {
         }
     }
 
+    /// Returns the deduplication keys of those of the messages that are live and have one.
+    pub(crate) fn deduplication_keys(
+        &self,
+        entries: &[u64],
+    ) -> Vec<broker_core::work_queue::KeyHash> {
+        let keys = self.with_state(|state| {
+            let ids = entries.iter().copied().map(EntryId);
+            Vec::from_iter(ids.filter_map(|id| state.machine.deduplication_key_of(id)))
+        });
+        keys.unwrap_or_default()
+    }
+
     /// Applies the decisions that are in the log.
     pub(crate) fn restore_key_decisions(
         &self,

@@ -25,6 +25,7 @@ mod publish_parts;
 mod reserve;
 mod settle;
 mod store_wait;
+mod successors;
 mod topology;
 mod transaction;
 mod transaction_buffer;

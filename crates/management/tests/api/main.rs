@@ -16,6 +16,7 @@ mod history;
 mod lists;
 mod messages;
 mod metrics;
+mod moves;
 mod object_memory;
 mod plan_secrets;
 mod pools;

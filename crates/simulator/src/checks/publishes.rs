@@ -118,6 +118,20 @@ pub(super) fn check(
     }
 }
 
+/// Returns whether a consumer has acked what this commit published. Only then may the commit have
+/// removed its job.
+fn has_next_step(timeline: &Timeline, committing: &Entry) -> bool {
+    let published = timeline.entries.iter().find(|own| {
+        own.connection == committing.connection
+            && own.step == Step::Published
+            && own.at >= committing.at
+    });
+    published.is_some_and(|next| {
+        let mut steps = timeline.steps_of(next.message).iter();
+        steps.any(|own| own.step == Step::Acked)
+    })
+}
+
 fn is_kept_as_unleased(timeline: &Timeline, published: &Entry) -> bool {
     let mut copies = timeline.queues.copies_of(published.message).iter();
     copies.any(|copy| copy.kept_as_unleased().is_some())
@@ -127,6 +141,7 @@ fn is_kept_as_unleased(timeline: &Timeline, published: &Entry) -> bool {
 fn is_missing(timeline: &Timeline, published: &Entry, entries: &[Entry]) -> bool {
     let is_received = entries.iter().any(|entry| match entry.step {
         Step::Delivered { .. } => entry.queue.has_automatic_acks(),
+        Step::Committing => has_next_step(timeline, entry),
         step => matches!(step, Step::Acked | Step::Returned),
     });
     let copies = timeline.queues.copies_of(published.message).iter();

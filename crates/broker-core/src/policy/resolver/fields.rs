@@ -286,6 +286,13 @@ impl Resolver<'_> {
     }
 
     fn delayed_retry(&mut self, default: Option<DelayedRetry>) -> Option<DelayedRetry> {
+        // rabbitmq: only quorum queues have delayed retries
+        if self.inputs.kind == QueueKind::Classic
+            && self.inputs.defaults.classic_queues_ignore_retry
+            && !self.inputs.arguments.contains_key("x-delayed-retry-type")
+        {
+            return None;
+        }
         let kind = self.word(rows::DELAYED_RETRY_TYPE, |word| {
             Some(DelayedRetryKind::parse(word))
         });
@@ -325,66 +332,103 @@ impl Resolver<'_> {
             groups: self.groups(),
             rate: self.rate(),
             max_unacked: self.number(rows::MAX_UNACKED),
+            logs_notes: false,
         };
-        (settings != WorkSettings::default()).then_some(settings)
+        (settings != WorkSettings::default()).then_some(WorkSettings {
+            logs_notes: self.inputs.has_revised_work_queues,
+            ..settings
+        })
     }
 
     fn deduplication(&mut self) -> Option<DeduplicationSettings> {
+        let is_flag = |value: &PolicyValue| value.as_bool().is_some();
+        let (_, layer) = self.inputs.winner(rows::MESSAGE_DEDUPLICATION, is_flag)?;
         self.flag(rows::MESSAGE_DEDUPLICATION)
             .filter(|is_on| *is_on)?;
-        let source = self.key_source(
-            rows::DEDUPLICATION_HEADER,
-            rows::DEDUPLICATION_PROPERTY,
-            KeySource::parse_deduplication_property,
-        );
-        let keep = self
-            .word(rows::DEDUPLICATION_KEEP, DeduplicationKeep::parse)
-            .unwrap_or_default();
+        let source = self.layers_of(layer).into_iter().find_map(|layer| {
+            let keys = (rows::DEDUPLICATION_HEADER, rows::DEDUPLICATION_PROPERTY);
+            self.key_source(keys, layer, KeySource::parse_deduplication_property)
+        });
+        let keep = self.refinement(rows::DEDUPLICATION_KEEP, layer, |value| {
+            DeduplicationKeep::parse(value.as_text()?)
+        });
+        let keep = keep.unwrap_or_default();
         Some(DeduplicationSettings {
             source: source
                 .unwrap_or_else(|| KeySource::Header(DEDUPLICATION_HEADER_DEFAULT.into())),
             window_ms: match keep {
-                DeduplicationKeep::First => self.number(rows::DEDUPLICATION_WINDOW).unwrap_or(0),
-                DeduplicationKeep::Last => 0,
+                DeduplicationKeep::First => self
+                    .refinement(rows::DEDUPLICATION_WINDOW, layer, unsigned)
+                    .unwrap_or(0),
+                DeduplicationKeep::Last | DeduplicationKeep::Update => 0,
             },
             max_keys: self
-                .number(rows::DEDUPLICATION_MAX_KEYS)
+                .refinement(rows::DEDUPLICATION_MAX_KEYS, layer, unsigned)
                 .unwrap_or(DEDUPLICATION_MAX_KEYS_DEFAULT),
             keep,
         })
     }
 
     fn groups(&mut self) -> Option<GroupSettings> {
-        let source = self.key_source(
-            rows::GROUP_HEADER,
-            rows::GROUP_PROPERTY,
-            KeySource::parse_group_property,
-        )?;
+        let (source, layer) = Layer::ALL.into_iter().find_map(|layer| {
+            let keys = (rows::GROUP_HEADER, rows::GROUP_PROPERTY);
+            let source = self.key_source(keys, layer, KeySource::parse_group_property)?;
+            Some((source, layer))
+        })?;
         // An operator policy only lowers a limit, and the default of 1 is the lowest.
-        let has_own_limit = [Layer::Argument, Layer::Policy, Layer::VhostDefault]
+        let has_own_limit = self
+            .layers_of(layer)
             .into_iter()
             .any(|layer| self.inputs.value(rows::GROUP_MAX_UNACKED, layer).is_some());
-        let limit = has_own_limit.then(|| self.number(rows::GROUP_MAX_UNACKED));
+        let limit =
+            has_own_limit.then(|| self.refinement(rows::GROUP_MAX_UNACKED, layer, unsigned));
         let limit = limit.flatten().unwrap_or(1);
+        let is_known = self.inputs.has_revised_work_queues;
+        let max_length = is_known.then(|| self.refinement(rows::GROUP_MAX_LENGTH, layer, unsigned));
         Some(GroupSettings {
             source,
             max_unacked: (limit > 0).then(|| saturated(limit)),
+            max_length: max_length.flatten().map(saturated),
         })
     }
 
-    /// Returns the header or the property of the first layer that names either.
+    /// Returns the layers that give the keys of a feature which `layer` has turned on.
+    fn layers_of(&self, layer: Layer) -> Vec<Layer> {
+        if self.inputs.has_revised_work_queues {
+            vec![layer]
+        } else {
+            vec![Layer::Argument, Layer::Policy, Layer::VhostDefault]
+        }
+    }
+
+    /// Like `get`, for a key of a feature that `layer` has turned on. Of the other layers, only a
+    /// stricter operator policy counts.
+    fn refinement<T>(
+        &mut self,
+        setting: &Setting,
+        layer: Layer,
+        parse: impl Fn(&PolicyValue) -> Option<T>,
+    ) -> Option<T> {
+        if !self.inputs.has_revised_work_queues {
+            return self.get(setting, parse);
+        }
+        let [own, limit] = [layer, Layer::Operator].map(|layer| self.inputs.value(setting, layer));
+        let is_limited = limit
+            .is_some_and(|limit| own.is_none_or(|own| setting.order.is_stricter(&limit, &own)));
+        parse(&self.take(setting, if is_limited { Layer::Operator } else { layer })?)
+    }
+
+    /// Returns the header or the property that a layer names.
     fn key_source(
         &mut self,
-        header: &Setting,
-        property: &Setting,
+        (header, property): (&Setting, &Setting),
+        layer: Layer,
         parse: fn(&str) -> Option<KeySource>,
     ) -> Option<KeySource> {
-        Layer::ALL
-            .into_iter()
-            .find_map(|layer| match self.take(header, layer) {
-                Some(name) => Some(KeySource::Header(name.as_text()?.into())),
-                None => parse(self.take(property, layer)?.as_text()?),
-            })
+        match self.take(header, layer) {
+            Some(name) => Some(KeySource::Header(name.as_text()?.into())),
+            None => parse(self.take(property, layer)?.as_text()?),
+        }
     }
 
     fn rate(&mut self) -> Option<DeliveryRate> {

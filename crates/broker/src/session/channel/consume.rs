@@ -162,7 +162,12 @@ impl Channel {
             exclusive: consume.exclusive,
             no_ack: consume.no_ack,
             timeout_ms: arguments.timeout_ms.or_else(|| {
-                let is_exempt = self.state.connection.back_pressure.is_exempt();
+                // A timeout disconnects a link, which could delete such a queue with its messages.
+                let is_temporary =
+                    queue.auto_delete || queue.is_exclusive || record.settings.expires_ms.is_some();
+                let connection = &self.state.connection;
+                let is_exempt = connection.back_pressure.is_exempt()
+                    || connection.claims_to_be_link && is_temporary;
                 is_exempt.then_some(broker_core::settings::TIME_MS_MAX)
             }),
             cancel_notify: self.state.connection.cancel_notify,
