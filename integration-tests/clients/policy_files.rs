@@ -293,6 +293,23 @@ fn a_refused_object_keeps_the_whole_change_out_until_it_fits() {
 }
 
 #[test]
+fn a_lower_limit_needs_consent_if_it_also_limits_the_dead_letter_queue() {
+    let definition = json!({
+        "max-length": 4, "dead-letter-exchange": "", "dead-letter-routing-key": "orders.dead",
+    });
+    let text = file(&["orders", "orders.dead"], definition).to_string();
+    let fixture = Fixture::start(&limited(100), false);
+    fixture.sluicectl(0, "policy apply p.yaml");
+    fixture.fill("orders", 10);
+    fixture.write("p.yaml", &text);
+    fixture.sluicectl(0, "policy plan p.yaml --fail-on-loss");
+    fixture.write("p.yaml", &text.replace("^orders$", "^orders"));
+    let (_, refusal) = fixture.sluicectl(65, "policy apply p.yaml");
+    assert!(refusal.contains("would be destroyed"), "{refusal}");
+    assert_eq!(fixture.broker.channel().ready("orders"), 10);
+}
+
+#[test]
 fn apply_refuses_a_loss_without_consent() {
     let fixture = Fixture::start(&limited(100), false);
     assert!(
@@ -321,6 +338,21 @@ fn apply_refuses_a_loss_without_consent() {
             .stderr_tail()
             .contains("a changed policy removes the oldest messages")
     );
+}
+
+#[test]
+fn the_order_of_the_keys_of_a_shovel_is_no_drift() {
+    let text = "
+version: 2
+vhosts:
+  /:
+    shovels: [{name: s, src-uri: 'amqp://', src-queue: new, dest-uri: 'amqp://', dest-queue: copy}]
+";
+    let fixture = Fixture::start(text, true);
+    fixture.sluicectl(0, "policy drift p.yaml --owner broker");
+    fixture.write("next.yaml", &text.replace("copy", "other"));
+    let (differences, _) = fixture.sluicectl(65, "policy drift next.yaml --owner broker");
+    assert!(differences.contains("dest-queue"), "{differences}");
 }
 
 #[test]

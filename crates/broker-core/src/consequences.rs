@@ -51,7 +51,7 @@ pub enum Effect {
         limit: Limit,
         /// Their number, if the queue's messages are known. For a limit in bytes it is an estimate.
         removed: Option<u64>,
-        /// Whether its dead letters certainly reach another queue.
+        /// Whether its dead letters certainly reach another queue that has no length limit.
         is_dead_lettered: bool,
     },
     /// A stream's old segments may be deleted at once.
@@ -287,6 +287,7 @@ pub fn excess(
 }
 
 /// Returns whether every dead letter of a queue is routed to another queue, whatever its own keys.
+/// A queue with a length limit does not count, because it may drop or refuse them.
 fn has_dead_letter_target(record: &QueueRecord, metadata: &Metadata) -> bool {
     let settings = &record.settings;
     let (Some(exchange), Ok(vhost)) = (
@@ -296,9 +297,15 @@ fn has_dead_letter_target(record: &QueueRecord, metadata: &Metadata) -> bool {
         return false;
     };
     let key = settings.dead_letter_routing_key.as_deref();
-    let is_other_queue = |name: &str| name != record.name.as_str() && vhost.queue(name).is_some();
+    let keeps_all = |name: &str| {
+        vhost.queue(name).is_some_and(|target| {
+            target.id != record.id
+                && target.settings.max_length.is_none()
+                && target.settings.max_length_bytes.is_none()
+        })
+    };
     if exchange.as_str().is_empty() {
-        return key.is_some_and(is_other_queue);
+        return key.is_some_and(keeps_all);
     }
     let kind = vhost
         .exchange(exchange.as_str())
@@ -315,6 +322,6 @@ fn has_dead_letter_target(record: &QueueRecord, metadata: &Metadata) -> bool {
             };
             matches
                 && binding.destination.kind() == ResourceKind::Queue
-                && is_other_queue(binding.destination.name())
+                && keeps_all(binding.destination.name())
         })
 }

@@ -75,6 +75,22 @@ impl PolicyValue {
         }
     }
 
+    /// Returns whether two values are equal except for the order of keys.
+    pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Map(own), Self::Map(theirs)) => {
+                own.len() == theirs.len()
+                    && own.iter().all(|(key, value)| {
+                        other.get(key).is_some_and(|its| value.is_equivalent(its))
+                    })
+            }
+            (Self::List(own), Self::List(theirs)) => {
+                own.len() == theirs.len() && own.iter().zip(theirs).all(|(a, b)| a.is_equivalent(b))
+            }
+            _ => self == other,
+        }
+    }
+
     /// Returns the number of nested levels of maps and lists, or 0 for any other value.
     pub fn depth(&self) -> usize {
         let below = match self {

@@ -300,7 +300,14 @@ impl Planner {
 
 fn object_change(object: &FileObject, before: &Metadata, after: &Metadata) -> Option<ObjectChange> {
     let (from, to) = (before.fields_of(object), after.fields_of(object));
-    if from == to {
+    // Files that arrive as JSON have lost the order of their keys.
+    let is_same = |old: Option<&PolicyValue>, new: Option<&PolicyValue>| {
+        old == new
+            || old
+                .zip(new)
+                .is_some_and(|(old, new)| old.is_equivalent(new))
+    };
+    if is_same(from.as_ref(), to.as_ref()) {
         return None;
     }
     let mut fields = Vec::new();
@@ -310,7 +317,7 @@ fn object_change(object: &FileObject, before: &Metadata, after: &Metadata) -> Op
                 map.get(key)
                     .map_or(PolicyValue::Null, |own| secrets::masked(key, own))
             };
-            if old.get(key) != new.get(key) {
+            if !is_same(old.get(key), new.get(key)) {
                 fields.push((key.clone(), shown(old), shown(new)));
             }
         }
