@@ -7,7 +7,7 @@
 //! parses a message.
 //!
 //! ```text
-//! batch     = version u8 · command* · stamp, from version 6 · trailer, from version 5
+//! batch     = version u8 · command* · stamp, in version 6 · trailer, in versions 5 and 6
 //! stamp     = time of building u64 · term of the leader u64 · leader's time minus that time i64
 //! trailer   = node u64 · epoch u64 · sequence number u64 · CRC-32C of all that precedes u32
 //! publish   = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
@@ -34,7 +34,8 @@
 //!
 //! Version 2 adds the delivery state *unacked*. Version 3 adds the commands 6 to 8. Version 4 adds
 //! command 9 and the delivery state *maybe delivered*. Version 5 adds the trailer. Version 6 adds the
-//! stamp and command 10. A batch has the lowest version that covers its contents.
+//! stamp, command 10 and the notes in command 9. Version 7 is version 6 without a stamp and a trailer.
+//! A batch has the lowest version that covers its contents.
 //!
 //! The leader that appends a batch *stamps* it. Readers move the times of its messages onto that
 //! leader's clock, and ignore a requested removal of another term.
@@ -66,6 +67,8 @@ const BATCH_VERSION_WITH_WORK_QUEUES: u8 = 4;
 const BATCH_VERSION_WITH_ID: u8 = 5;
 /// The first byte of a batch that has a stamp before its id.
 const BATCH_VERSION_WITH_STAMP: u8 = 6;
+/// The first byte of a batch that has work queue notes, and no id.
+const BATCH_VERSION_WITH_NOTES: u8 = 7;
 const STAMP_BYTES: usize = 24;
 const TRAILER_BYTES: usize = 28;
 /// The CRC-32C of any bytes that end with their own.
@@ -382,6 +385,9 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
     ] {
         out.extend_from_slice(&number.to_le_bytes());
     }
+    if !decisions.notes.is_empty() {
+        raise_version(out, BATCH_VERSION_WITH_NOTES);
+    }
     let list = work_notes::to_list(decisions);
     out.extend_from_slice(&(list.len() as u32).to_le_bytes());
     out.extend(list.into_iter().flat_map(u64::to_le_bytes));
@@ -391,7 +397,9 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
 /// batch's group, or 0.
 pub(crate) fn with_request_id(batch: Bytes, id: RequestId, term: u64, now: Timestamp) -> Bytes {
     let mut batch = Vec::from(batch);
-    raise_version(&mut batch, BATCH_VERSION_WITH_STAMP);
+    if let Some(version) = batch.first_mut() {
+        *version = BATCH_VERSION_WITH_STAMP;
+    }
     batch.reserve_exact(STAMP_BYTES + TRAILER_BYTES);
     batch.extend(
         [now.0, term, 0, id.node.0, id.epoch, id.sequence]
@@ -582,7 +590,8 @@ pub(crate) struct BatchCommands<'a> {
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
         let end_bytes = match batch.first() {
-            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES)) | None => 0,
+            Some(&(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES | BATCH_VERSION_WITH_NOTES))
+            | None => 0,
             Some(&BATCH_VERSION_WITH_ID) => TRAILER_BYTES,
             Some(&BATCH_VERSION_WITH_STAMP) => STAMP_BYTES + TRAILER_BYTES,
             Some(&version) => return Err(BatchError::Version(version)),

@@ -6,7 +6,7 @@
 //! record   = kind u8 · entry id u64 · time u64 · key 2 × u64
 //! kind     = 1 scheduled (time: due) · 2 grouped · 3 keyed (time: end of the window)
 //!          · 4 remembered (time: end of the window)
-//!          · 4 with time 0, which release 0.3.0 skips as an ended window: outdated (key: 1 · 0),
+//!          · 4 with time 0, since checkpoint file 5; 0.3.0 skips it in a snapshot: outdated (key: 1 · 0),
 //!            or in the place of another message (key: 2 · its id)
 //!          · 8 undecided (time: arrival), plus 1 if it was moved and 2 if it may have been refused
 //! ```

@@ -10,6 +10,7 @@ use super::Channel;
 use super::consume::{call_refusal, queue_refusal};
 use crate::client::trace::TraceCopy;
 use crate::engine::firehose;
+use crate::engine::hooks::ClusterHooks;
 use crate::format::batch::Blob;
 use crate::format::message_ref::LoadedBlob;
 use crate::format::message_view::MessageView;
@@ -57,7 +58,7 @@ impl Channel {
     async fn wait_for_memory(&self, queue: &Queue) -> Option<Charge> {
         let next = queue.with_state(|state| state.machine.next_ready_bytes())?;
         let bytes = next.map(u64::from).or_else(|| {
-            let counts = self.node.engine.cluster()?.counts_at_leader(queue)?;
+            let counts = self.node.replication.as_ref()?.counts_at_leader(queue)?;
             counts.bytes().checked_div(counts.messages())
         })?;
         self.state.connection.wait_for_memory(bytes).await.ok()?
