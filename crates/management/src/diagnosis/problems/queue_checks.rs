@@ -387,6 +387,7 @@ mod tests {
 
     fn consumer(held_s: u64, ack_latency_ms: Option<u64>) -> ConsumerStatus {
         ConsumerStatus {
+            waits_for_memory: false,
             tag: ConsumerTag::new("worker"),
             client_name: "billing".into(),
             state: ConsumerState::Up,
