@@ -352,6 +352,12 @@ impl Metadata {
         })
     }
 
+    /// Returns the exclusive queues of a connection.
+    pub fn exclusive_queues_of(&self, owner: ConnectionId) -> Vec<QueueId> {
+        let owned = self.exclusive_queues.get(&owner);
+        owned.into_iter().flatten().copied().collect()
+    }
+
     pub(super) fn end_connection(
         &mut self,
         connection: ConnectionId,

@@ -12,7 +12,7 @@ use crate::time::{Millis, Timestamp};
 
 #[derive(Debug, Default)]
 pub(super) struct PendingDeadLetters {
-    waiting: VecDeque<TablePosition>,
+    pub(super) waiting: VecDeque<TablePosition>,
     in_flight: VecDeque<TablePosition>,
     retrying: DelayQueue,
     /// Those that leave the queue as soon as the driver has read them.
@@ -88,6 +88,12 @@ impl PendingDeadLetters {
         } else if let Some(at) = self.unread.iter().position(|unread| *unread == place) {
             self.unread.remove(at);
         }
+    }
+
+    /// Returns any one dead letter that has been sent.
+    pub(super) fn first_sent(&self) -> Option<TablePosition> {
+        let oldest = self.in_flight.front().copied();
+        oldest.or_else(|| self.retrying.first())
     }
 
     /// Returns any one pending dead letter.

@@ -227,6 +227,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Removes at most `max` messages: ready ones first, then delayed and scheduled ones, then
     /// pending dead letters. Returns the number removed. If that is less than `max`, none are left.
+    /// Dead letters that only wait for a read stay.
     /// Only the deduplication keys of unacked messages stay known.
     // rabbitmq: queue.purge
     pub fn purge(&mut self, max: u32, out: &mut Effects<C>) -> u32 {
@@ -252,7 +253,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.first());
         delayed
             .or_else(|| self.oldest_scheduled())
-            .or_else(|| self.dead_letters.as_ref().and_then(|dead| dead.first()))
+            .or_else(|| self.next_dead_letter_to_purge())
     }
 
     // --- State transitions of one message. ---

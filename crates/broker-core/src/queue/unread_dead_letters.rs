@@ -57,6 +57,38 @@ impl<C: ContentHandle> QueueMachine<C> {
         next.filter(|place| self.is_on_disk(*place))
     }
 
+    /// Returns how many dead letters wait for a read or for their turn.
+    pub fn unsent_dead_letters(&self) -> u64 {
+        let dead = self.dead_letters.as_ref();
+        dead.map_or(0, |dead| (dead.waiting.len() + dead.unread.len()) as u64)
+    }
+
+    /// Returns the dead letters that a purge leaves, because they only wait for a read.
+    pub fn dead_letters_spared_by_purge(&self) -> impl Iterator<Item = EntryId> {
+        let dead = self.dead_letters.as_deref();
+        let kept = dead.filter(|_| self.kept_wait_only_for_read());
+        let kept = kept.into_iter().flat_map(|dead| &dead.waiting);
+        kept.chain(dead.into_iter().flat_map(|dead| &dead.unread))
+            .filter_map(move |place| self.table.id_at(*place))
+    }
+
+    /// A purge must still clear what an at-least-once queue holds for targets that do not accept it.
+    fn kept_wait_only_for_read(&self) -> bool {
+        let is_held = self.is_at_least_once() && self.has_failed_dead_letters();
+        !is_held && self.next_kept_unread().is_some()
+    }
+
+    pub(super) fn next_dead_letter_to_purge(&self) -> Option<TablePosition> {
+        let dead = self.dead_letters.as_ref()?;
+        match dead.waiting.front().copied() {
+            None => dead.first_sent(),
+            Some(_) if self.kept_wait_only_for_read() => dead.first_sent(),
+            // It goes first. Without those that were sent, it would seem to wait only for its read.
+            Some(next) if self.is_on_disk(next) => Some(next),
+            Some(_) => dead.first(),
+        }
+    }
+
     /// Returns whether expiry and drop-head wait for the driver's reads. A pending dead letter takes far more memory
     /// than a message that waits on disk.
     #[inline]
@@ -169,6 +201,16 @@ mod tests {
             assert_eq!(queue.next_deadline(), None);
             assert_eq!(read_all(&mut queue), Vec::from_iter(first..first + step));
         }
+    }
+
+    #[test]
+    fn a_purge_leaves_the_dead_letters_that_wait_for_a_read() {
+        let mut queue = expired_backlog(2);
+        queue.on_deadline(NOW, &mut Vec::new());
+        assert!(queue.restore(Entry::new(EntryId(3), OnDisk(true), 10)));
+        assert!(queue.dead_letters_spared_by_purge().eq([1, 2].map(EntryId)));
+        assert_eq!(queue.purge(10, &mut Vec::new()), 1);
+        assert_eq!(read_all(&mut queue), [1, 2]);
     }
 
     #[test]

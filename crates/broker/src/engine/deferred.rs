@@ -49,7 +49,36 @@ impl Engine {
             .and_then(|why| self.delete_unused(queue, why))
     }
 
-    fn delete_unused(&self, queue: &Queue, why: QueueDeleteReason) -> Option<PendingDeletion> {
+    fn delete_unused(&self, queue: &Arc<Queue>, why: QueueDeleteReason) -> Option<PendingDeletion> {
+        let runtime = self.context.runtime.as_ref();
+        let Some(runtime) = runtime.filter(|_| queue.has_unpublished_dead_letters(&self.context))
+        else {
+            return self.propose_removal(queue, why);
+        };
+        let (engine, queue) = (self.weak_engine.upgrade()?, queue.clone());
+        let (done, pending) = tokio::sync::oneshot::channel();
+        runtime.spawn(async move {
+            queue.wait_for_dead_letters(&engine.context).await;
+            if !engine.context.leads(queue.driver) {
+                return;
+            }
+            if !queue.extend_deletion() {
+                return engine.with_queue(&queue, |deferred| {
+                    queue.check_unused_again(&engine.context, why, deferred)
+                });
+            }
+            let proposal = engine.propose_removal(&queue, why);
+            drop(engine);
+            if let Some(proposal) = proposal
+                && let Ok(result) = proposal.await
+            {
+                let _ = done.send(result);
+            }
+        });
+        Some(pending)
+    }
+
+    fn propose_removal(&self, queue: &Queue, why: QueueDeleteReason) -> Option<PendingDeletion> {
         let removal = match self.cluster() {
             Some(cluster) => cluster.unused_queue_removal(queue, why)?,
             None => MetadataChange::RemoveQueue {

@@ -80,7 +80,7 @@ pub(crate) struct QueueContext {
     pub(crate) data_dir: DataDir,
     pub(crate) outbox_spill: Arc<OutboxSpill>,
     /// Lets threads outside Tokio spawn tasks.
-    pub(super) runtime: Option<Handle>,
+    pub(crate) runtime: Option<Handle>,
     pub(super) weak_context: Weak<Self>,
     is_starting: AtomicBool,
     /// The queues of a standalone node whose settings the replay has changed. They are enforced

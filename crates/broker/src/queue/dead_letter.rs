@@ -286,6 +286,9 @@ pub(crate) struct DeadLetterJob {
 pub(crate) struct OutgoingDeadLetters {
     waiting: Vec<DeadLetterJob>,
     is_publishing: bool,
+    /// How many have been added so far, and how many of them have been published.
+    pub(super) added: u64,
+    pub(super) published: u64,
     /// The result of the read for the dead letter whose effect is executed next.
     pub(super) read: Option<(EntryId, Option<LoadedBlob>)>,
     /// Why dead letters are held, and since when (milliseconds since the Unix epoch).
@@ -296,6 +299,7 @@ pub(crate) struct OutgoingDeadLetters {
 
 impl OutgoingDeadLetters {
     pub(crate) fn push(&mut self, job: DeadLetterJob) {
+        self.added += 1;
         self.waiting.push(job);
     }
 
@@ -305,6 +309,7 @@ impl OutgoingDeadLetters {
         if self.is_publishing && !is_at_it {
             return None;
         }
+        self.published = self.added - self.waiting.len() as u64;
         self.is_publishing = !self.waiting.is_empty();
         self.is_publishing.then(|| mem::take(&mut self.waiting))
     }

@@ -2,9 +2,11 @@
 //! queue then accepts nothing that would break the condition of its deletion.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_core::metadata::QueueDeleteReason;
 use broker_core::{Millis, Timestamp};
+use tokio::time::{Instant, sleep};
 
 use super::context::QueueContext;
 use super::{Deferred, NO_DEADLINE, Queue, QueueState};
@@ -14,7 +16,71 @@ use crate::base::limits::METADATA_MS_MAX;
 /// A standalone node applies a deletion within this time, or has failed. See `hold_deletion`.
 const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 
+const DEAD_LETTER_POLL: Duration = Duration::from_millis(5);
+/// How long a deletion waits for dead letters that make no progress, unless they wait for the disk.
+const DEAD_LETTER_STALL_MAX: Duration = Duration::from_secs(1);
+
+/// The progress of a queue that has dead letters to publish.
+struct DeadLetterProgress {
+    published: u64,
+    /// The value of `published` once the present ones are published.
+    end: u64,
+    is_reading: bool,
+}
+
 impl Queue {
+    fn dead_letter_progress(&self, context: &QueueContext) -> Option<DeadLetterProgress> {
+        let progress = self.with_state_unloaded(|state| {
+            let letters = state.dead_letters.as_deref();
+            let (added, published) = letters.map_or((0, 0), |own| (own.added, own.published));
+            let ahead = state.read_ahead.as_deref();
+            DeadLetterProgress {
+                published,
+                end: added + state.machine.unsent_dead_letters(),
+                is_reading: ahead.is_some_and(|ahead| ahead.dead_letters.is_some())
+                    && state.machine.next_unread_dead_letter().is_some(),
+            }
+        });
+        progress.filter(|own| own.published < own.end && context.leads(self.driver))
+    }
+
+    /// Returns whether a deletion must call [`Self::wait_for_dead_letters`] first.
+    pub(crate) fn has_unpublished_dead_letters(&self, context: &QueueContext) -> bool {
+        self.dead_letter_progress(context).is_some()
+    }
+
+    /// Waits until the present dead letters are published, which needs the queue's files and metadata. A
+    /// pending deletion does not time out meanwhile.
+    pub(crate) async fn wait_for_dead_letters(&self, context: &QueueContext) {
+        let Some(first) = self.dead_letter_progress(context) else {
+            return;
+        };
+        let (mut published, mut progress_at) = (first.published, Instant::now());
+        while published < first.end && progress_at.elapsed() < DEAD_LETTER_STALL_MAX {
+            Box::pin(sleep(DEAD_LETTER_POLL)).await;
+            self.extend_deletion();
+            let Some(next) = self.dead_letter_progress(context) else {
+                return;
+            };
+            if next.is_reading || next.published > published {
+                (published, progress_at) = (next.published, Instant::now());
+            }
+        }
+    }
+
+    /// Restarts the timeout of a pending deletion. Returns whether there is one.
+    pub(crate) fn extend_deletion(&self) -> bool {
+        let extended = self.with_state_unloaded(|state| {
+            let now = clock::now();
+            let is_pending = state.is_deleting(now);
+            if is_pending {
+                state.mark_deleting(now);
+            }
+            is_pending
+        });
+        extended == Some(true)
+    }
+
     /// Starts a deletion if the `if-unused` and `if-empty` conditions are met. The queue then
     /// accepts no new consumers. Returns the ready messages and the consumers. For `if-empty`, the
     /// scheduled and delayed messages count too.

@@ -4,7 +4,7 @@
 //! that entry has an outcome, the queue delivers and drops nothing. So if the command takes effect, no
 //! leader has given one of its messages to a consumer since the choice.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -151,6 +151,8 @@ impl Queue {
                 let bound = bound.or(machine.purge_bound()).unwrap_or_default();
                 let live = machine.live_from(from).take_while(|own| own.id <= bound);
                 let free = live.filter(|own| !matches!(own.state, EntryState::Unacked { .. }));
+                let spared = BTreeSet::from_iter(machine.dead_letters_spared_by_purge());
+                let free = free.filter(|own| !spared.contains(&own.id));
                 let entries = Vec::from_iter(free.map(|own| own.id).take(count_max));
                 let is_last = entries.len() < count_max;
                 context.observe(self.id, || QueueEvent::Purging);

@@ -138,6 +138,12 @@ impl Node {
 
     /// Deletes the exclusive queues of a closing connection.
     pub(super) async fn end_connection(&self, connection: ConnectionId) {
+        let owned = self.engine.metadata.read().exclusive_queues_of(connection);
+        for id in owned {
+            if let Some(queue) = self.context().queue(id) {
+                queue.wait_for_dead_letters(self.context()).await;
+            }
+        }
         if let Err(refusal) = self
             .apply(&MetadataChange::EndConnection { connection })
             .await

@@ -296,6 +296,7 @@ impl Node {
         queue: &Queue,
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
+        queue.wait_for_dead_letters(self.context()).await;
         // The metadata refuses conditions for a quorum queue, so that queue must not close for them.
         let is_classic = queue.kind == QueueKind::Classic;
         let (unused, empty) = (

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp::Value;
-use broker::BrokerOptions;
+use broker::{BrokerOptions, DeclareQueue};
+use broker_core::QueueName;
 use parking_lot::RwLock;
 use storage::{Disk, DiskFile, DiskLock, RealDisk};
 use test_kit::wait::until;
@@ -176,6 +177,79 @@ async fn a_queue_confirms_publishes_while_its_dead_letters_wait_for_the_disk() {
     for kind in ["classic", "quorum"] {
         let bodies = publish_during_stall(&limited(kind), 10, "dead", 10).await;
         assert_eq!(bodies, Vec::from_iter((1..=10).map(body)), "{kind}");
+    }
+}
+
+#[tokio::test]
+#[allow(clippy::await_holding_lock, reason = "the lock is the stall")]
+async fn dead_letters_that_wait_for_the_disk_survive_a_purge_or_a_deletion() {
+    for (kind, action) in [
+        ("quorum", "purge"),
+        ("quorum", "delete"),
+        ("classic", "cancel"),
+    ] {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), GatedDisk::default());
+        let options = || {
+            let mut options = small_files(dir.path());
+            options.disk = Arc::new(disk.clone());
+            options
+        };
+        let broker = open_with(options()).await;
+        let (mut client, name) = (Client::connect(&broker), QueueName::new("q"));
+        let declaration = DeclareQueue {
+            queue: name.clone(),
+            passive: false,
+            durable: true,
+            exclusive: false,
+            auto_delete: action == "cancel",
+            arguments: limited(kind).into_iter().collect(),
+        };
+        client.channel.declare_queue(declaration).await.unwrap();
+        client.declare("dead", true, &[]).await;
+        fill(&mut client, &["q".to_owned()], BACKLOG).await;
+        stop(broker, client).await;
+        let broker = open_with(options()).await;
+        let (mut client, mut consumer) = (Client::connect(&broker), Client::connect(&broker));
+        consumer.consume("dead", "c", true).await;
+        for _ in 0..3 {
+            let got = client.channel.get(name.clone(), false).await.unwrap();
+            assert!(got.is_some());
+        }
+
+        let stall = disk.gate.write();
+        client.channel.nack(3, true, false).unwrap();
+        client.channel.end_turn();
+        until("a read waits", || {
+            disk.waiting_reads.load(Ordering::SeqCst) > 0
+        })
+        .await;
+        let mut removal = Box::pin(async {
+            if action == "purge" {
+                let purged = client.channel.purge_queue(name).await.unwrap();
+                assert_eq!(u64::from(purged), BACKLOG - 3);
+            } else if action == "delete" {
+                client
+                    .channel
+                    .delete_queue(name, false, false)
+                    .await
+                    .unwrap();
+            } else {
+                client.consume("q", "last", false).await;
+                client.channel.cancel("last").await;
+            }
+        });
+        // A removal that does not wait for the read has this long to overtake it.
+        let early = tokio::time::timeout(Duration::from_millis(200), &mut removal).await;
+        drop(stall);
+        if early.is_err() {
+            removal.await;
+        }
+        assert_eq!(consumer.take_sent(3).await.len(), 3, "{action}");
+        let is_left = broker
+            .metadata()
+            .vhosts()
+            .any(|own| own.queue("q").is_some());
+        assert_eq!(is_left, action == "purge", "{action}");
     }
 }
 

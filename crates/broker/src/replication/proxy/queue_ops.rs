@@ -91,7 +91,7 @@ impl Replication {
     /// about to be deleted.
     pub(super) fn local_counts(&self, queue: &Queue, call: &Call) -> Option<Counts> {
         match call {
-            Call::PrepareDelete { unused, empty } => {
+            Call::PrepareDelete { unused, empty } if *unused || *empty => {
                 Some(self.begin_deletion_if(queue, *unused, *empty))
             }
             Call::Redeclare if !queue.touch() => None,
@@ -158,14 +158,17 @@ impl Replication {
                 .leader_counts(queue, Call::PrepareDelete { unused, empty })
                 .await;
         }
+        // The leader publishes its dead letters first. One of release 0.3.0 would close the queue instead.
+        let call = if self.has_epochs() {
+            Call::PrepareDelete { unused, empty }
+        } else {
+            Call::Counts
+        };
         let counts = match self.queue_leader(queue) {
             // A queue can be deleted even if its node is down.
-            Leader::Remote(node) => match self.call(node, queue.id, Call::Counts).await {
+            Leader::Remote(node) => match self.call(node, queue.id, call.clone()).await {
                 Some(CallResponse::Counts { ready, consumers }) => Some((ready, consumers)),
-                Some(_) => self
-                    .leader_counts(queue, Call::Counts)
-                    .await
-                    .unwrap_or_default(),
+                Some(_) => self.leader_counts(queue, call).await.unwrap_or_default(),
                 None => None,
             },
             Leader::Unknown => None,

@@ -48,6 +48,17 @@ impl Replication {
             Call::Purge | Call::LoggedPurge { .. } if let Some(queue) = self.led_queue(queue) => {
                 self.spawn_purge(from, number, queue, call)
             }
+            Call::PrepareDelete { .. }
+                if let Some(queue) = self.led_queue(queue)
+                    && queue.has_unpublished_dead_letters(self.context())
+                    && let Some(this) = self.weak_self.upgrade() =>
+            {
+                tokio::spawn(async move {
+                    queue.wait_for_dead_letters(this.context()).await;
+                    let response = this.serve_call(from, queue.id, call);
+                    this.send_to(from, &Wire::Response { number, response });
+                });
+            }
             call => {
                 let get = GetRequest::of(queue, &call);
                 let response = self.serve_call(from, queue, call);
