@@ -14,7 +14,7 @@ use crate::environment::shared::Shared;
 use crate::history::{Event, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan, Scenario};
-use crate::queues::{REMOVAL_QUEUES, WORK_QUEUES};
+use crate::queues::{KEYED_QUEUES, REMOVAL_QUEUES, WORK_QUEUES};
 
 /// The rare branches, each with a part of the message that the broker logs there.
 const BRANCHES: &[(&str, &str)] = &[
@@ -62,6 +62,7 @@ const REASONS: &[RemovalReason] = &[
     RemovalReason::PublisherGone,
     RemovalReason::DroppedWhileBlocked,
     RemovalReason::Duplicate,
+    RemovalReason::Replaced,
     RemovalReason::DiscardedByOperator,
 ];
 
@@ -111,7 +112,10 @@ pub(crate) fn all() -> BTreeSet<String> {
     all.extend(names::<Site>("site").chain(names::<StageKind>("stage")));
     all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
     all.extend(names::<Publishing>("publishing").chain(names::<Scenario>("scenario")));
-    let queues = WORK_QUEUES.iter().chain(&REMOVAL_QUEUES);
+    let queues = WORK_QUEUES
+        .iter()
+        .chain(&REMOVAL_QUEUES)
+        .chain(&KEYED_QUEUES);
     all.extend(queues.map(|queue| format!("queue:{}", queue.name())));
     all.extend(NODE_COUNTS.map(|count| format!("nodes:{count}")));
     all.extend(GROUP_SIZES.map(|size| format!("group-size:{size}")));

@@ -109,6 +109,10 @@ pub(crate) enum Check {
     SingleActive,
     /// A message of an ordered group is delivered only after the earlier ones are acknowledged
     GroupOrder,
+    /// An ordered group of a replicated queue repeats only its last message
+    GroupRepeat,
+    /// A replaced message is not delivered after a newer one with its key
+    LastValue,
     /// No group and no queue has more messages in progress than its limit
     InProgress,
     /// No delivery rate is exceeded

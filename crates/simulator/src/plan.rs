@@ -27,7 +27,7 @@ pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Targ
 pub(crate) use self::scenarios::Scenario;
 use crate::environment::scheduler::Jitter;
 use crate::pipeline::Pipeline;
-use crate::queues::{Queue, REMOVAL_QUEUES};
+use crate::queues::{KEYED_QUEUES, Queue, REMOVAL_QUEUES};
 
 /// A cluster needs this many groups to reserve one for queues of another size.
 const GROUPS_FOR_OTHER_SIZES: u32 = 5;
@@ -226,6 +226,7 @@ impl Plan {
             let chosen = choices.subset(&REMOVAL_QUEUES, 0.06).into_iter();
             plan.queues
                 .extend(chosen.filter(|queue| !(may_lose_data && queue.is_classic())));
+            plan.queues.extend(choices.subset(&KEYED_QUEUES, 0.04));
         }
         let mut queues = plan.queues.iter();
         if queues.any(|queue| queue.may_have_unleased_dead_letters())

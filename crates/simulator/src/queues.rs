@@ -27,7 +27,8 @@ impl Site {
     }
 }
 
-/// The `x-capacity-messages` of [`Queue::Capacity`] and the `x-max-length` of [`Queue::MaxLength`].
+/// The `x-capacity-messages` of [`Queue::Capacity`], the `x-max-length` of [`Queue::MaxLength`] and
+/// the `x-group-max-length` of [`Queue::GroupLength`].
 pub(crate) const LENGTH_LIMIT: usize = 6;
 /// The `x-delivery-limit` of the queues that have a [`Queue::dead_letter_target`].
 const DELIVERY_LIMIT: u32 = 3;
@@ -98,6 +99,12 @@ pub(crate) enum Queue {
     Deduplicated,
     /// Has [`GROUP_COUNT`] ordered groups.
     Grouped,
+    /// Has fair groups, and rejects publishes to a full one.
+    GroupLength,
+    /// A message replaces the older ones with its [`GROUP_HEADER`].
+    KeepLast,
+    /// The same, and it takes their place.
+    KeepUpdate,
     /// Has a delivery rate, and a limit on unacknowledged messages.
     Throttled,
     /// Has one consumer with automatic acks, which stays connected.
@@ -143,6 +150,10 @@ pub(crate) const WORK_QUEUES: [Queue; 4] = [
     Queue::Grouped,
     Queue::Throttled,
 ];
+
+/// The work queues that limit the messages with one key.
+pub(crate) const KEYED_QUEUES: [Queue; 3] =
+    [Queue::GroupLength, Queue::KeepLast, Queue::KeepUpdate];
 
 /// The queues whose messages leave without an ack, or enter without a confirm.
 pub(crate) const REMOVAL_QUEUES: [Queue; 10] = [
@@ -211,7 +222,11 @@ impl Queue {
     }
 
     pub(crate) fn is_work_queue(self) -> bool {
-        WORK_QUEUES.contains(&self)
+        WORK_QUEUES.contains(&self) || KEYED_QUEUES.contains(&self)
+    }
+
+    pub(crate) fn replaces_messages(self) -> bool {
+        matches!(self, Self::KeepLast | Self::KeepUpdate)
     }
 
     /// Returns whether the broker creates it on first use.
@@ -268,6 +283,9 @@ impl Queue {
             Self::Scheduled => "scheduled",
             Self::Deduplicated => "deduplicated",
             Self::Grouped => "grouped",
+            Self::GroupLength => "group-length",
+            Self::KeepLast => "keep-last",
+            Self::KeepUpdate => "keep-update",
             Self::Throttled => "throttled",
             Self::AutoAcked => "auto-acked",
             Self::Fetched => "fetched",
@@ -360,6 +378,21 @@ impl Queue {
                 table.push("x-consumer-timeout-action", action);
             }
             Self::Grouped => table.push("x-group-header", GROUP_HEADER),
+            Self::GroupLength => {
+                table.push("x-group-header", GROUP_HEADER);
+                table.push("x-group-max-unacked", Value::I64(0));
+                table.push("x-group-max-length", length_limit);
+            }
+            Self::KeepLast | Self::KeepUpdate => {
+                let keep = if self == Self::KeepLast {
+                    "last"
+                } else {
+                    "update"
+                };
+                table.push("x-message-deduplication", Value::Bool(true));
+                table.push("x-deduplication-header", GROUP_HEADER);
+                table.push("x-deduplication-keep", keep);
+            }
             Self::Throttled => {
                 table.push("x-delivery-rate", Value::U32(DELIVERY_RATE));
                 table.push("x-delivery-burst", Value::U32(DELIVERY_BURST));
@@ -379,6 +412,7 @@ impl Queue {
             | Self::MaxLength
             | Self::Routed
             | Self::Deduplicated => 2,
+            _ if KEYED_QUEUES.contains(&self) => 2,
             _ => 1,
         }
     }

@@ -28,7 +28,11 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
         .filter(|own| {
             !matches!(
                 own.queue,
-                Queue::Scheduled | Queue::Grouped | Queue::Deduplicated
+                Queue::Scheduled
+                    | Queue::Grouped
+                    | Queue::Deduplicated
+                    | Queue::GroupLength
+                    | Queue::KeepUpdate
             )
         })
     {

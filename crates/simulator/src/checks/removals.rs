@@ -13,7 +13,7 @@ use super::conservation::CLOCK_RESOLUTION;
 use super::timeline::{Entry, MessageCopy, NEVER, Observation, Timeline};
 use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::pipeline::{DELAY, Hop, Pipeline, Setting, Stage, StageKind};
-use crate::queues::{LENGTH_LIMIT, Queue};
+use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, Queue};
 
 /// The removal of a copy that has lasted.
 #[derive(Clone, Copy)]
@@ -157,6 +157,13 @@ impl<'a> Subject<'a> {
         copies.filter(|other| !std::ptr::eq(*other, self.copy))
     }
 
+    /// Returns the copies in its queue that have its group header, including itself.
+    fn copies_with_key(&self) -> impl Iterator<Item = &'a MessageCopy> {
+        let key = (self.copy.queue, self.copy.message % GROUP_COUNT);
+        let copies = self.timeline.queues.copies();
+        copies.filter(move |other| (other.queue, other.message % GROUP_COUNT) == key)
+    }
+
     pub(super) fn is_by_deposed_leader(&self, seen: &Observation) -> bool {
         self.timeline.is_deposed(seen.node, self.queue(), seen.at)
     }
@@ -195,11 +202,11 @@ impl<'a> Subject<'a> {
 
     /// Returns whether it has left without reaching a client or another queue, and that was judged.
     pub(super) fn is_dropped(&self) -> bool {
-        use RemovalReason::{AutoAcked, DiscardedByOperator, Expired, MaxLength, Purged};
+        use RemovalReason::{AutoAcked, DiscardedByOperator, Expired, MaxLength, Purged, Replaced};
         let reason = self.final_removal().map(|last| last.reason);
         matches!(
             reason,
-            Some(AutoAcked | DiscardedByOperator | Expired | MaxLength | Purged)
+            Some(AutoAcked | DiscardedByOperator | Expired | MaxLength | Purged | Replaced)
         )
     }
 
@@ -309,6 +316,8 @@ impl<'a> Subject<'a> {
                 self.require_not_held(at)
             }
             RemovalReason::Expired => self.judge_expiry(at),
+            RemovalReason::Replaced => self.judge_replacement(at),
+            RemovalReason::Refused if self.queue() == Queue::GroupLength => self.judge_full_group(),
             RemovalReason::MaxLength | RemovalReason::Refused => self.judge_overflow(reason, at),
             RemovalReason::DeliveryLimit => self.judge_delivery_limit(at),
             RemovalReason::Duplicate => {
@@ -395,6 +404,35 @@ impl<'a> Subject<'a> {
             since + DELAY <= at + CLOCK_RESOLUTION || self.timeline.has_clock_jump(since..at);
         require(is_old, "it was younger than its TTL")?;
         self.require_not_held(at)
+    }
+
+    /// These queues have no length limit, so they must accept every message that arrives.
+    fn judge_replacement(&self, at: Duration) -> Result<(), &'static str> {
+        require(
+            self.queue().replaces_messages(),
+            "its queue replaces no messages",
+        )?;
+        let (since, mut copies) = (self.copy.arrived, self.copies_with_key());
+        require(
+            copies.any(|other| since < other.arrived && other.arrived < at),
+            "no newer message had its key",
+        )?;
+        // A leader that is cut off takes back the deliveries to other nodes, and such a message "is
+        // removed instead of being requeued" (`docs/reference/work-queues.md`).
+        if self.timeline.has_failover(self.queue(), since..at) {
+            return Ok(());
+        }
+        self.require_not_held(at)
+    }
+
+    /// Counts each earlier message until its last removal, because a failover can undo the others.
+    fn judge_full_group(&self) -> Result<(), &'static str> {
+        let arrived = self.copy.arrived;
+        let present = self.copies_with_key().filter(|other| {
+            let removal = other.removals().next_back();
+            other.arrived < arrived && removal.is_none_or(|last| last.at > arrived)
+        });
+        require(present.count() >= LENGTH_LIMIT, "its group was not full")
     }
 
     fn judge_overflow(&self, reason: RemovalReason, at: Duration) -> Result<(), &'static str> {

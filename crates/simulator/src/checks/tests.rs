@@ -2,6 +2,7 @@
 
 mod pipelines;
 mod removals;
+mod work_queues;
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The rules of scheduled messages, discarding, groups and limits on deliveries.
 //!
-//! Deduplication needs no rule of its own. A repeated publish has the id of its original, so a second
+//! `keep: first` needs no rule of its own. A repeated publish has the id of its original, so a second
 //! copy breaks the rules in `deliveries`, and a wrongly dropped one is lost.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
-use super::timeline::{Entry, Timeline};
+use super::timeline::{Entry, MessageCopy, Timeline};
 use crate::history::{Check, Step};
 use crate::plan::LINK_DELAY_MS_MAX;
 use crate::queues::{
@@ -17,10 +17,15 @@ use crate::queues::{
 
 /// How much longer than another a delivery may take to reach its client in a healthy cluster.
 const TRANSIT_JITTER: Duration = Duration::from_millis(100);
+/// How long a fault must have lasted for 5 s to pass without a commit. The last commit precedes it.
+const STALLED_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
     check_scheduled(timeline, violations);
     check_group_order(timeline, violations);
+    check_no_return(timeline, Queue::Grouped, Check::GroupRepeat, violations);
+    check_no_return(timeline, Queue::KeepLast, Check::LastValue, violations);
+    check_no_return(timeline, Queue::KeepUpdate, Check::LastValue, violations);
     check_in_progress(timeline, (Queue::Grouped, GROUP_COUNT, 1), violations);
     check_in_progress(timeline, (Queue::Throttled, 1, MAX_UNACKED), violations);
     check_rate(timeline, violations);
@@ -70,6 +75,44 @@ fn check_group_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
             violations.push(Violation::of_message(Check::GroupOrder, delivery, &text));
         }
     }
+}
+
+/// No leader sends a message after a newer one with its key. Clients cannot judge that: "deliveries
+/// that wait in the socket of a paused node still reach their consumer, however late"
+/// (`docs/internals/replication.md`).
+fn check_no_return(
+    timeline: &Timeline,
+    queue: Queue,
+    check: Check,
+    violations: &mut Vec<Violation>,
+) {
+    let mut sent = BTreeMap::new();
+    let copies = timeline.queues.copies();
+    for copy in copies.filter(|copy| copy.queue.queue == queue) {
+        for seen in copy.dispatches() {
+            if !timeline.is_deposed(seen.node, queue, seen.at) {
+                sent.insert(seen.at, copy);
+            }
+        }
+    }
+    let mut newest: BTreeMap<u64, &MessageCopy> = BTreeMap::new();
+    for (at, copy) in sent {
+        let key = copy.message % GROUP_COUNT;
+        if let Some(newer) = newest.get(&key).filter(|own| own.arrived > copy.arrived) {
+            let text = format!("was sent after the newer m{} with its key", newer.message);
+            violations.push(Violation::of_copy(check, at, copy, &text));
+        } else if queue.replaces_messages() || awaits_commits(timeline, queue, at) {
+            newest.insert(key, copy);
+        }
+    }
+}
+
+/// "In a cluster", a group "continues when its consumer's ack is committed, or after 5 s without a
+/// commit" (`docs/reference/work-queues.md`). Returns whether only the first can apply at this time.
+fn awaits_commits(timeline: &Timeline, queue: Queue, at: Duration) -> bool {
+    let since = at.saturating_sub(STALLED_AFTER);
+    let may_be_stalled = timeline.faults_during(since..since) > 0;
+    !(timeline.is_standalone(queue) || may_be_stalled || timeline.has_clock_jump(since..at))
 }
 
 /// Counts the messages of each of `groups` groups that clients hold, unless a close or a fault may

@@ -122,6 +122,7 @@ fn hold_time(workload: &Workload, queue: Queue) -> Duration {
         _ if workload.plan.load == Load::BusyGroups => 2,
         // Slower than their publishers, so that these queues fill up.
         Queue::Capacity | Queue::MaxLength | Queue::Sibling => 500,
+        Queue::GroupLength | Queue::KeepLast | Queue::KeepUpdate => 500,
         Queue::Reconnects | Queue::Purged | Queue::PurgedClassic => 400,
         _ if rand::random_bool(0.2) => 700,
         _ => 10,

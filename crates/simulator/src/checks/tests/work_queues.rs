@@ -1,0 +1,69 @@
+//! The rules for replaced messages and for groups. The messages 1 and 4 have the same key.
+
+use broker_core::queue::RemovalReason::{self, Refused, Replaced};
+
+use super::{History, judge};
+use crate::history::CopyStep::{Arrived, Dispatched};
+use crate::history::Step::{Acked, Requeued};
+use crate::history::{Check, Event, Place};
+use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, Queue};
+
+fn consumed(history: History, message: u64) -> History {
+    let acked = history.delivered(message).steps(2, message, &[Acked]);
+    acked.removed(message, RemovalReason::Acked)
+}
+
+#[test]
+fn only_a_newer_message_with_its_key_replaces_a_waiting_one() {
+    for queue in [Queue::KeepLast, Queue::KeepUpdate] {
+        let first = || History::of(queue).stored(1);
+        let drained = consumed(first().stored(4).removed(1, Replaced), 4);
+        assert!(judge(&drained.records, true).violations.is_empty());
+        let held = || first().delivered(1).stored(4);
+        let requeued = held().steps(2, 1, &[Requeued]);
+        requeued.removed(1, Replaced).violates(&[]);
+        for wrong in [
+            held().removed(1, Replaced),
+            first().stored(2).removed(1, Replaced),
+            first().stored(4).removed(4, Replaced),
+            first().removed(1, Replaced).stored(4),
+        ] {
+            wrong.violates(&[Check::Removal]);
+        }
+    }
+}
+
+#[test]
+fn a_replaced_message_does_not_follow_the_newer_one() {
+    for queue in [Queue::KeepLast, Queue::KeepUpdate] {
+        let after = |newer, leader| {
+            let held = History::of(queue).led_by(1).stored(1).delivered(1);
+            let crashed = held.stored(newer).delivered(newer).fault(1);
+            crashed.wait(200).led_by(leader).copy_step(1, Dispatched)
+        };
+        after(4, 1).violates(&[Check::LastValue]);
+        after(2, 1).violates(&[]);
+        after(4, 2).violates(&[]);
+    }
+}
+
+#[test]
+fn a_refusal_needs_a_full_group() {
+    let messages = (0..LENGTH_LIMIT as u64).map(|number| 1 + number * GROUP_COUNT);
+    let full = messages.fold(History::of(Queue::GroupLength), History::stored);
+    let refused = |history: History, id| history.copy_step(id, Arrived).removed(id, Refused);
+    refused(full.clone().delivered(1), 100).violates(&[]);
+    refused(full.clone(), 101).violates(&[Check::Removal]);
+    refused(consumed(full, 1), 100).violates(&[Check::Removal]);
+}
+
+#[test]
+fn a_replicated_group_repeats_only_its_last_message() {
+    let acked = || consumed(History::of(Queue::Grouped).stored(1).stored(4), 1);
+    let repeated = |history: History, id| history.delivered(4).fault(1).copy_step(id, Dispatched);
+    repeated(acked().led_by(1), 4).violates(&[]);
+    repeated(acked().led_by(1), 1).violates(&[Check::GroupRepeat]);
+    repeated(acked().led_by(1).fault(1).wait(5_000), 1).violates(&[]);
+    let standalone = Event::Placed(Queue::Grouped, Place::Node(1));
+    repeated(acked().then(standalone), 1).violates(&[]);
+}
