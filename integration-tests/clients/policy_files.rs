@@ -399,3 +399,28 @@ fn written_definitions_have_no_differences_after_their_import_and_unknown_fields
         "{differences}"
     );
 }
+
+#[test]
+fn removing_the_last_file_of_version_2_needs_consent_also_after_a_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("p.yaml"), limited(100)).expect("written");
+    let path = format!("policies.path={}", dir.path().display());
+    let broker = BrokerProcess::start_with(&[path.as_str()]);
+    let mut fixture = Fixture { broker, dir };
+    let channel = fixture.broker.channel();
+    let lower = json!({"pattern": "^orders$", "priority": -1, "definition": {"max-length": 4}});
+    fixture.broker.http().put("/api/policies/%2F/lower", &lower);
+    fixture.fill("orders", 10);
+    fs::remove_file(fixture.dir.path().join("p.yaml")).expect("removed");
+    fixture.expect_problem("files-await-consent", "drops 6 of 10");
+    assert_eq!(channel.ready("orders"), 10);
+    drop(channel);
+
+    fixture.broker.kill9();
+    fixture.broker.restart();
+    let problem = fixture.expect_problem("files-await-consent", "drops 6 of 10");
+    let next = problem["next"].as_str().expect("a next step");
+    let command = next.split("`sluicectl ").nth(1).expect("a command");
+    fixture.sluicectl(0, command.trim_end_matches('`'));
+    fixture.broker.channel().expect_ready("orders", 4);
+}

@@ -22,13 +22,24 @@ pub fn consent_parameter(id: &str) -> String {
     format!("{FILE_REVISIONS_PREFIX}consent.{id}")
 }
 
+/// Returns the name of the global parameter that exists while the broker's own files have version 2.
+pub fn version_2_parameter() -> String {
+    format!("{FILE_REVISIONS_PREFIX}version_2")
+}
+
+/// Returns whether the [`version_2_parameter`] exists.
+pub fn has_version_2_files(metadata: &Metadata) -> bool {
+    let name = version_2_parameter();
+    metadata.global_parameters().any(|(own, _)| own == name)
+}
+
 /// A plan for policy files.
 pub struct PlannedFiles {
     /// The change, and the objects that it affects.
     pub plan: FilePlan,
     /// What it does to messages, with the losses first.
     pub consequences: Vec<Consequence>,
-    /// The losses that need consent. Files of version 1 need none.
+    /// The losses that need consent. Files of version 1 need none, unless they replace version 2.
     pub unaccepted: BTreeSet<Loss>,
 }
 
@@ -67,15 +78,16 @@ impl PlannedFiles {
             });
         }
         let accepted = state.objects.as_ref().map(|own| &*own.accepted_losses);
+        let needs_consent =
+            accepted.is_some() || (owner == FileOwner::Broker && has_version_2_files(&before));
+        let accepted = accepted.unwrap_or_default();
         let losses = found.iter().filter_map(|own| own.loss());
         Ok(Self {
             unaccepted: losses
-                .filter(|loss| accepted.is_some_and(|all| !all.contains(loss)))
+                .filter(|loss| needs_consent && !accepted.contains(loss))
                 .collect(),
             consequences: Vec::from_iter(
-                found
-                    .iter()
-                    .map(|own| render::consequence(own, accepted.unwrap_or_default())),
+                found.iter().map(|own| render::consequence(own, accepted)),
             ),
             plan,
         })

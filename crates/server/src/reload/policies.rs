@@ -293,6 +293,9 @@ impl Reloader<'_> {
         planning: &mut Duration,
     ) -> Result<Outcome, String> {
         let broker = self.components.broker.clone();
+        if state.objects.is_some() {
+            consent::record_version(&broker, true).await?;
+        }
         let mut changes = 0;
         for _ in 0..ATTEMPTS_MAX {
             // This spares files of version 1 the copy of the metadata.
@@ -324,6 +327,9 @@ impl Reloader<'_> {
                         tracing::warn!(detail = own.text, "a consequence of the policy files");
                     }
                 }
+            }
+            if !self.revisions.differs(FileSet::Policies) {
+                consent::record_version(&broker, state.objects.is_some()).await?;
             }
             if changes > 0 || !state.is_empty() {
                 tracing::info!(
