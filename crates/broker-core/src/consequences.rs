@@ -127,7 +127,7 @@ impl Consequence {
 pub fn between(
     before: &Metadata,
     after: &Metadata,
-    counts: impl Fn(QueueId) -> Option<QueueCounts>,
+    mut counts: impl FnMut(QueueId) -> Option<QueueCounts>,
 ) -> Vec<Consequence> {
     let mut found = Vec::new();
     let mut add = |vhost: &VhostName, kind, name: &str, counts: Option<QueueCounts>, effect| {

@@ -73,9 +73,7 @@ impl PlannedFiles {
             for part in change.parts() {
                 check_part(part, &before, &plan.after, owner)?;
             }
-            found = consequences::between(&before, &plan.after, |queue| {
-                broker.known_queue_counts(queue)
-            });
+            found = current_consequences(broker, &before, &plan.after);
         }
         let accepted = state.objects.as_ref().map(|own| &*own.accepted_losses);
         let needs_consent =
@@ -122,6 +120,32 @@ impl PlannedFiles {
             .chain(self.plan.kept.iter().map(ToString::to_string))
             .collect()
     }
+}
+
+/// Returns the consequences of a change, by the counts that the queues' leaders have now. It waits for
+/// them, so it must run on the blocking pool.
+pub(crate) fn current_consequences(
+    broker: &Broker,
+    before: &Metadata,
+    after: &Metadata,
+) -> Vec<consequences::Consequence> {
+    let mut queues = Vec::new();
+    let possible = consequences::between(before, after, |queue| {
+        queues.push(queue);
+        None
+    });
+    if possible.is_empty() {
+        return possible;
+    }
+    let (broker, (sender, receiver)) = (broker.clone(), std::sync::mpsc::channel());
+    // Unlike `block_on`, a task ends without a panic if the runtime shuts down.
+    tokio::spawn(async move {
+        let counts = broker.current_queue_counts(&queues).await;
+        // The receiver waits below.
+        let _ = sender.send(counts);
+    });
+    let counts = receiver.recv().unwrap_or_default();
+    consequences::between(before, after, |queue| counts.get(&queue).copied())
 }
 
 /// Makes the checks that applying a change to the metadata does not.

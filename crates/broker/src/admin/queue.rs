@@ -1,5 +1,6 @@
 //! The state and statistics of queues, for listings and metrics.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
@@ -255,6 +256,18 @@ impl Broker {
         let queue = self.node().context().queue(queue)?;
         let stats = self.known_stats(&queue, self.stats_source(&queue));
         stats.map(|(counts, _)| counts)
+    }
+
+    /// Asks the leaders of these queues how many messages, bytes and consumers they have now. A queue
+    /// whose leader does not answer is left out.
+    pub async fn current_queue_counts(&self, queues: &[QueueId]) -> BTreeMap<QueueId, QueueCounts> {
+        if let Some(replication) = &self.node().replication {
+            return replication.current_counts(queues).await;
+        }
+        queues
+            .iter()
+            .filter_map(|id| Some((*id, self.known_queue_counts(*id)?)))
+            .collect()
     }
 
     /// Like [`Broker::known_queue_counts`], with the queue's traffic.

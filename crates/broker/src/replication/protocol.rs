@@ -39,6 +39,9 @@ use crate::resources::disk_limits::DiskHolds;
 
 pub(super) const VERSION: u8 = 1;
 
+/// The most queues in a `Call::CurrentCounts`.
+pub(super) const QUEUES_PER_CALL_MAX: usize = 1_024;
+
 /// The most messages in a `Call::DeduplicationKeys`.
 pub(super) const KEYS_PER_CALL_MAX: usize = 4_096;
 
@@ -157,6 +160,8 @@ pub(crate) enum CallResponse {
     Connections(ConnectionCounts),
     /// The hashes of the keys of those messages that have one.
     DeduplicationKeys(Vec<[u64; 2]>),
+    /// The counts of each queue in the call, or `None` if the node cannot be sure of them.
+    CurrentCounts(Vec<Option<[u64; 9]>>),
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -233,6 +238,8 @@ pub(crate) enum Call {
     HasRequester(String),
     /// Asks for the deduplication keys of up to [`KEYS_PER_CALL_MAX`] messages.
     DeduplicationKeys(Vec<u64>),
+    /// Asks for the counts of up to [`QUEUES_PER_CALL_MAX`] queues that the receiver leads.
+    CurrentCounts(Vec<QueueId>),
 }
 
 /// A message between nodes.

@@ -4,7 +4,7 @@
 use amqp::SHORT_STRING_BYTES_MAX;
 
 use super::NODES_MAX;
-use super::protocol::{Call, CallResponse, KEYS_PER_CALL_MAX, Wire};
+use super::protocol::{Call, CallResponse, KEYS_PER_CALL_MAX, QUEUES_PER_CALL_MAX, Wire};
 use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
 use crate::format::ids::ENTRY_ID_MAX;
 use crate::format::message_view::MessageView;
@@ -72,6 +72,7 @@ fn is_valid_call(call: &Call) -> bool {
         Call::DeduplicationKeys(entries) => {
             entries.len() <= KEYS_PER_CALL_MAX && are_valid_entry_ids(entries)
         }
+        Call::CurrentCounts(queues) => queues.len() <= QUEUES_PER_CALL_MAX,
         Call::CountConnections(request) => request.ticket <= TICKET_MAX,
         Call::LoggedPurge { unanswered_ms, .. } => *unanswered_ms <= Some(TIME_MS_MAX),
         _ => true,

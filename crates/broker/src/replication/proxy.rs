@@ -3,6 +3,7 @@
 
 mod capacity;
 pub(crate) mod consumer;
+mod current_counts;
 pub(super) mod delivery_credit;
 mod direct_reply;
 pub(super) mod held_batches;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 
 use axum::Json;
 use axum::extract::State;
+use broker_core::VhostName;
 use broker_core::metadata::{self, MetadataChange, ObjectPlan, Vhost};
 use broker_core::policy::{Policy, PolicyOrigin, PolicyScope};
-use broker_core::{VhostName, consequences};
 use management_api::{
     ChangedValue, OverriddenMatch, PlannedChange, PolicyNames, PolicyPlan,
     PolicyPlanWithConsequences,
@@ -17,6 +17,7 @@ use super::policies::{accessible_vhost, form_of};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
+use crate::file_changes::current_consequences;
 use crate::http::json_body::{Body, LargeBody};
 use crate::http::list::ListQuery;
 use crate::http::methods::post;
@@ -110,9 +111,7 @@ fn plan(
     };
     check_change(&metadata, &change)?;
     let (after, plan) = metadata.preview(&change)?;
-    let found = consequences::between(&metadata, &after, |queue| {
-        api.broker().known_queue_counts(queue)
-    });
+    let found = current_consequences(api.broker(), &metadata, &after);
     let listed = found
         .iter()
         .take(limit)
