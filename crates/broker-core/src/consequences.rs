@@ -45,7 +45,7 @@ pub struct Limit {
 pub enum Effect {
     /// It is deleted, and has this many consumers.
     Deleted(u64),
-    /// Its oldest messages are removed at once.
+    /// Its oldest messages are removed, at once or when they are requeued.
     OverLimit {
         /// The limit that removes the most.
         limit: Limit,
@@ -253,7 +253,8 @@ fn lowered(setting: &Setting, old: Option<u64>, new: Option<u64>) -> Option<Limi
 }
 
 /// Returns the new length limit of a queue that removes the most messages, and their number if that is
-/// known. Returns `None` if no limit removes any.
+/// known. Returns `None` if no limit removes any. Unacknowledged messages count, because the limit
+/// applies to them when they are requeued.
 pub fn excess(
     old: &QueueSettings,
     new: &QueueSettings,
@@ -270,8 +271,8 @@ pub fn excess(
         return Some((by_length.or(by_bytes)?, None));
     };
     let (messages, bytes) = (
-        counts.ready + counts.delayed,
-        counts.ready_bytes + counts.delayed_bytes,
+        counts.ready + counts.delayed + counts.unacked,
+        counts.ready_bytes + counts.delayed_bytes + counts.unacked_bytes,
     );
     let by_length = by_length.map(|limit| (messages.saturating_sub(limit.value), limit));
     let by_bytes = by_bytes.map(|limit| {

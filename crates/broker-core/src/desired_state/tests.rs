@@ -319,3 +319,26 @@ fn an_expiry_is_a_loss_only_without_consumers() {
         );
     }
 }
+
+#[test]
+fn a_limit_below_the_unacknowledged_messages_is_a_loss() {
+    let mut metadata = broker();
+    apply(&mut metadata, &files(topology(), &[]));
+    let counts = QueueCounts {
+        unacked: 100,
+        unacked_bytes: 100,
+        consumers: 1,
+        ..QueueCounts::default()
+    };
+    for key in ["max-length", "max-length-bytes"] {
+        let after = plan(&metadata, &files(topology(), &[(0, json!({key: 10}))])).after;
+        let found = consequences::between(&metadata, &after, |_| Some(counts));
+        let expected = Effect::OverLimit {
+            limit: limit(key, 10),
+            removed: Some(90),
+            is_dead_lettered: false,
+        };
+        assert_eq!(found[0].effect, expected);
+        assert!(found[0].loss().is_some());
+    }
+}

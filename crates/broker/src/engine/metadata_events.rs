@@ -171,8 +171,11 @@ impl Engine {
             return;
         }
         let (counts, _) = queue.local_stats();
+        // Unacknowledged messages are not removed now.
+        let mut waiting = counts;
+        (waiting.unacked, waiting.unacked_bytes) = (0, 0);
         if let Some((limit, removed)) =
-            consequences::excess(&QueueSettings::default(), settings, Some(&counts))
+            consequences::excess(&QueueSettings::default(), settings, Some(&waiting))
         {
             tracing::warn!(
                 vhost = record.vhost.as_str(),
