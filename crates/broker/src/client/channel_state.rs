@@ -4,6 +4,7 @@
 //! queue, channel, outbox.
 
 pub(crate) mod plain_publishes;
+mod returns;
 
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;

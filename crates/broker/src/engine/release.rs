@@ -21,6 +21,9 @@ use crate::queue::readers::Readers;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
+/// The most bytes that the deletion of a queue returns to one channel. They are all in memory at once.
+const RETURNED_BYTES_MAX: u64 = 4 << 20;
+
 impl Engine {
     /// Enqueues the parked messages that fit now, and unblocks the channels that no longer wait for
     /// the queue.
@@ -143,24 +146,42 @@ impl Engine {
 }
 
 /// Completes what was parked for a queue that has been deleted. Its commits continue. Its messages are
-/// rejected, because the deletion did not count them and a successor may be waiting for them.
+/// rejected, because the deletion did not count them and a successor may be waiting for them. A
+/// publisher without confirms gets them back if possible, and otherwise its channel is closed.
 pub(crate) fn complete_for_deleted_queue(
     engine: &Engine,
     queue: &Queue,
     parked: Vec<ParkedPublish>,
 ) {
-    // A queue that ends with its own clients is no reason to fail the close of a publisher.
+    // A queue that ends with its own clients is no reason to close the channel of a publisher.
     let is_loss = !queue.is_exclusive && !queue.auto_delete;
-    for parked in parked.iter().filter(|_| is_loss) {
-        if let ParkedContent::Message { completion, .. } = &parked.content
+    let mut returned_bytes = 0;
+    for parked in &parked {
+        if let ParkedContent::Message {
+            message,
+            completion,
+            ..
+        } = &parked.content
             && let Some(channel) = completion.plain_publisher()
         {
-            channel
-                .plain_publishes
-                .record_loss(|| Refusal::QueueNotFound {
-                    queue: queue.name.clone(),
-                    vhost: queue.vhost.clone(),
-                });
+            let is_closed = channel.flow.lock().is_closed;
+            if message.is_returnable
+                && !is_closed
+                && returned_bytes + message.len <= RETURNED_BYTES_MAX
+                && let Some(bytes) = message.blob()
+                && let Some(blob) = Blob::parse(&bytes)
+            {
+                returned_bytes += message.len;
+                channel.return_unroutable(&blob.as_new_message());
+            } else if is_loss {
+                channel
+                    .plain_publishes
+                    .record_loss(|| Refusal::QueueNotFound {
+                        queue: queue.name.clone(),
+                        vhost: queue.vhost.clone(),
+                    });
+                channel.close_for_loss();
+            }
         }
     }
     complete_parked(

@@ -20,8 +20,10 @@ use crate::log::completion::Completion;
 /// until the last of them has taken it.
 pub(crate) struct ParkedMessage {
     bytes: ParkedBytes,
-    len: u64,
+    pub(crate) len: u64,
     pub(crate) meta: EntryMeta,
+    /// Whether it is mandatory and was routed to only one queue.
+    pub(crate) is_returnable: bool,
     channel: Arc<ChannelState>,
     context: Weak<QueueContext>,
 }
@@ -41,6 +43,7 @@ impl ParkedMessage {
         meta: EntryMeta,
         message: &NewMessage<'_>,
         is_of_commit: bool,
+        is_returnable: bool,
     ) -> Option<Arc<Self>> {
         let len = message.blob_len() as u64;
         let place =
@@ -75,6 +78,7 @@ impl ParkedMessage {
             bytes,
             len,
             meta,
+            is_returnable,
             channel: channel.clone(),
             context: context.weak_context.clone(),
         }))

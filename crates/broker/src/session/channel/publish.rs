@@ -21,12 +21,10 @@ use super::prepare::PreparedPublish;
 use super::publish_cache::PublishCache;
 use super::publish_counts::Unroutable;
 use crate::client::channel_state::plain_publishes::routed_while_cut_off;
-use crate::client::outbox::Outgoing;
 use crate::client::trace::TraceCopy;
 use crate::engine::route::stage_replies;
 use crate::engine::{complete, firehose};
 use crate::format::batch::{EncodedPublish, NewMessage};
-use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
 use crate::log::completion::{CommitReceipt, Completion};
@@ -293,7 +291,7 @@ impl Channel {
         let returned = route.is_empty() && publish.mandatory && !taken;
         if returned {
             self.send_due_confirms();
-            self.return_unroutable(&message);
+            self.state.return_unroutable(&message);
         }
         if !route.skips_admission(&self.node.engine, message.body.len()) {
             if !route.is_empty() {
@@ -354,25 +352,5 @@ impl Channel {
         if self.transient.is_full() {
             self.transient.flush(&self.node.engine);
         }
-    }
-
-    // rabbitmq: the return comes before the confirm.
-    fn return_unroutable(&self, message: &NewMessage<'_>) {
-        let owner = bytes::Bytes::copy_from_slice(message.body);
-        // rabbitmq: the `BCC` header is removed from a returned message.
-        let edited = if message.has_bcc {
-            without_bcc(Properties::trusted(message.properties))
-        } else {
-            None
-        };
-        let view = MessageView {
-            exchange: message.exchange,
-            routing_key: message.routing_key,
-            properties: edited.as_deref().unwrap_or(message.properties),
-            body: &owner,
-            owner: &owner,
-        };
-        let outbox = &self.state.connection.options.outbox;
-        outbox.push(self.state.number, &[Outgoing::Return { message: view }]);
     }
 }

@@ -87,7 +87,15 @@ impl Channel {
         let may_wait = |queue: &Queue| is_of_commit || !channel.is_refused_by(queue.id);
         for (queue, bytes, delay_ms) in closed {
             if waiting.is_none() && may_wait(&queue) {
-                waiting = ParkedMessage::new(node.context(), channel, meta, message, is_of_commit);
+                let is_returnable = publish.mandatory && outcome_count == 1;
+                waiting = ParkedMessage::new(
+                    node.context(),
+                    channel,
+                    meta,
+                    message,
+                    is_of_commit,
+                    is_returnable,
+                );
             }
             // If there is no space to park the message, every queue that it would wait for refuses
             // it.

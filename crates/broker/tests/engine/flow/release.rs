@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use amqp::Value;
+use broker::{Publish, Signal};
+use broker_core::Refusal;
 use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::policy::PolicyScope;
 use test_kit::wait::until;
@@ -223,4 +225,43 @@ async fn the_time_that_a_message_waits_counts_towards_the_queues_time_to_live() 
         broker.queue_counts(id_of(&broker, "q")).unwrap().messages() == 0
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_the_queue_returns_what_waits_without_confirms_or_closes_its_channel() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    declare(&mut client, "q", "durable", 1, 0).await;
+    publish(&mut client, "q", 0, 4);
+    let mut other = Client::connect(&broker);
+    let not_mandatory = Publish {
+        exchange: "",
+        routing_key: b"q",
+        mandatory: false,
+        immediate: false,
+        properties: &[0, 0],
+        body: b"m",
+    };
+    other.channel.publish(not_mandatory).unwrap();
+    other.channel.end_turn();
+    assert_eq!(flow_of(&broker, "q").parked_messages, 3);
+    let id = id_of(&broker, "q");
+    broker
+        .remove_queue(id, QueueDeleteReason::Expired)
+        .await
+        .unwrap();
+
+    let returns = ["2", "3"].map(|body| Sent::Return { body: body.into() });
+    assert_eq!(client.take_sent(2).await, returns);
+    if let Some(stored) = client.channel.store_wait() {
+        stored.await.unwrap();
+    }
+    let refusal = loop {
+        if let Signal::CloseChannel { refusal, .. } = other.session.next_signal().await {
+            break refusal;
+        }
+    };
+    assert!(
+        matches!(refusal, Refusal::QueueNotFound { .. }),
+        "{refusal}"
+    );
 }
