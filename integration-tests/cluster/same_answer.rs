@@ -316,3 +316,16 @@ fn a_former_member_shows_a_queue_without_a_majority_with_its_real_members() {
     }
     http.expect_problem("1 of 3 members");
 }
+
+#[test]
+fn every_node_lists_the_owner_of_an_exclusive_queue() {
+    let cluster = TestCluster::start();
+    let channel = cluster.channel(1);
+    channel.declare(&QueueSpec::durable("own").exclusive());
+    let owner = |node| cluster.node(node).http().get("/api/queues")[0]["owner_pid_details"].clone();
+    let expected = owner(1);
+    assert!(expected["name"].is_string(), "{expected}");
+    for node in [2, 3] {
+        expect_soon("the owner", &expected, || owner(node));
+    }
+}

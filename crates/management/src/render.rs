@@ -19,7 +19,7 @@ mod work_queue;
 pub(crate) use audit::audit_record;
 pub(crate) use balance::{eviction_text, message_balance, removal_reasons, removal_text};
 pub(crate) use client::{
-    activity, channel, channel_details, connection, consumer, user_connection,
+    activity, channel, channel_details, connection, consumer, owner, user_connection,
 };
 pub(crate) use consequences::consequence;
 pub(crate) use disk::{disk, queue_disk};

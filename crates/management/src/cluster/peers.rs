@@ -72,6 +72,7 @@ pub(crate) enum PeerQuery {
     Connection(String),
     Traffic(TrafficSelection),
     Queue(QueueId),
+    QueueOwners(Vec<QueueId>),
     DelayedPage(QueueId),
     Memory,
     MemoryTree,

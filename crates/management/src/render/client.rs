@@ -197,6 +197,6 @@ pub(crate) fn activity(state: ConsumerState) -> (bool, String) {
 }
 
 /// Renders the connection that owns an exclusive queue.
-pub(super) fn owner(view: &ConnectionView) -> ConnectionDetails {
+pub(crate) fn owner(view: &ConnectionView) -> ConnectionDetails {
     connection_details(view)
 }

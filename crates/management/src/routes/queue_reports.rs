@@ -1,9 +1,12 @@
-//! Completes the details of one queue with what only other nodes know.
+//! Completes the details of queues with what only other nodes know.
 //!
 //! Only the leader has a queue's current counts and some other figures. Each node blocks its own
 //! channels, and each leader has counted the time for which the queue blocked publishers.
 
-use broker_core::metadata::QueueId;
+use std::collections::HashMap;
+use std::time::Duration;
+
+use broker_core::metadata::{Feature, QueueId};
 use management_api::{ConnectionDetails, Queue, QueueFigures, QueueFlow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -153,4 +156,48 @@ pub(super) fn complete(
         figures.blocked_ms_details = Some(blocked.details(BLOCKED, histories.lengths));
     }
     rendered.flow = render::merge_queue_flows(flows.into_iter().flatten());
+}
+
+/// The connections that own exclusive queues.
+pub(super) type Owners = HashMap<QueueId, ConnectionDetails>;
+
+/// Asks which of the node's connections own these exclusive queues.
+pub(crate) struct OwnersQuery(Vec<QueueId>);
+
+impl Query for OwnersQuery {
+    type Reply = Vec<(QueueId, ConnectionDetails)>;
+    /// A list is useful without the owners, so a silent node must not delay it for long.
+    const TIMEOUT: Option<Duration> = Some(Duration::from_secs(1));
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest::new(PeerQuery::QueueOwners(self.0))
+    }
+}
+
+/// Returns this node's reply to an [`OwnersQuery`].
+pub(crate) fn local_owners(api: &Api, queues: &[QueueId]) -> Vec<(QueueId, ConnectionDetails)> {
+    let owners = queues.iter().filter_map(|queue| {
+        let owner = api
+            .broker()
+            .metadata()
+            .queue_by_id(*queue)?
+            .exclusive_owner?;
+        let connection = api.broker().connection(owner)?;
+        Some((*queue, render::owner(&connection)))
+    });
+    owners.collect()
+}
+
+/// Returns the owners of these queues on the other nodes that respond.
+pub(super) async fn remote_owners(api: &Api, queues: Vec<QueueId>) -> Owners {
+    // A node of release 0.3.0 would log a warning for each query.
+    let is_upgraded = api
+        .broker()
+        .metadata()
+        .has_feature(Feature::MessageAccounting);
+    if queues.is_empty() || !is_upgraded {
+        return Owners::new();
+    }
+    let replies = peers::ask_all(api, OwnersQuery(queues)).await;
+    replies.partial_rows().into_iter().collect()
 }

@@ -19,6 +19,7 @@ use management_api::Binding;
 use serde_json::{Value, json};
 
 use super::bindings::to_destination;
+use super::queue_reports::Owners;
 use super::{RouteTable, consumers, put_status, queue_reports};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
@@ -165,7 +166,7 @@ fn requested_detail(query: &ListQuery) -> QueueDetail {
 }
 
 /// Lists the queues that `select` returns. If the counts of some are missing because of a failover,
-/// it waits for them and renders the list again.
+/// or their owners are on other nodes, it waits for them and renders the list again.
 async fn list_selected(
     api: Api,
     query: ListQuery,
@@ -173,16 +174,24 @@ async fn list_selected(
     select: impl Fn(&Api) -> Result<Vec<Arc<QueueRecord>>> + Clone + Send + 'static,
 ) -> Result<Response> {
     let own = api.clone();
-    let attempt = move || list_response(&own, &query, select(&own)?, detail);
+    let attempt = move |owners: Owners| list_response(&own, &query, select(&own)?, detail, &owners);
     let first_attempt = attempt.clone();
-    let (response, awaited) = run_blocking(first_attempt).await?;
-    if awaited.is_empty() {
+    let (response, missing) = run_blocking(move || first_attempt(Owners::new())).await?;
+    if missing.counts.is_empty() && missing.owners.is_empty() {
         return Ok(response);
     }
     drop(response);
-    wait_for_counts(&api, awaited).await;
-    let (response, _) = run_blocking(attempt).await?;
+    let owners = queue_reports::remote_owners(&api, missing.owners).await;
+    wait_for_counts(&api, missing.counts).await;
+    let (response, _) = run_blocking(move || attempt(owners)).await?;
     Ok(response)
+}
+
+/// The queues of a list that lack something which is worth waiting for.
+#[derive(Default)]
+struct Missing {
+    counts: Vec<QueueId>,
+    owners: Vec<QueueId>,
 }
 
 /// Returns whether the queue was rendered without counts that its group will soon have again.
@@ -217,24 +226,31 @@ async fn wait_for_counts(api: &Api, queues: Vec<QueueId>) {
     let _ = tokio::time::timeout(COUNTS_WAIT_MAX, all_known).await;
 }
 
-/// Returns the response, and those of its queues whose counts are worth waiting for.
+/// Returns the response, and what it lacks.
 fn list_response(
     api: &Api,
     query: &ListQuery,
     rows: Vec<Arc<QueueRecord>>,
     detail: QueueDetail,
-) -> Result<(Response, Vec<QueueId>)> {
+    owners: &Owners,
+) -> Result<(Response, Missing)> {
     let histories = HistoryRanges::of(api, query)?;
     let is_keyed = |field: &str| {
         let first = rows.first();
         first.is_none_or(|record| sort_key(api, record, field).is_some())
     };
     histories.check_list(query.rendered_rows(rows.len(), is_keyed))?;
-    let awaited = RefCell::new(Vec::new());
+    let missing = RefCell::new(Missing::default());
+    let has_owners = matches!(detail, QueueDetail::Listed | QueueDetail::Detailed);
     let show = |record: &Arc<QueueRecord>| {
-        let rendered = render_queue(api, record, detail, histories);
+        let mut rendered = render_queue(api, record, detail, histories);
         if awaits_counts(api, record.id, &rendered, detail) {
-            awaited.borrow_mut().push(record.id);
+            missing.borrow_mut().counts.push(record.id);
+        }
+        if let Some(owner) = owners.get(&record.id) {
+            rendered.owner_pid_details = Some(owner.clone());
+        } else if has_owners && rendered.exclusive && rendered.owner_pid_details.is_none() {
+            missing.borrow_mut().owners.push(record.id);
         }
         render::json(&rendered)
     };
@@ -244,7 +260,7 @@ fn list_response(
         show,
         |record, field| sort_key(api, record, field),
     )?;
-    Ok((response, awaited.into_inner()))
+    Ok((response, missing.into_inner()))
 }
 
 /// Returns the value of a common sort or filter field without rendering the whole queue. An unknown

@@ -17,7 +17,7 @@ use crate::memory::breakdown::breakdown;
 use crate::memory::tree::memory_tree;
 use crate::routes;
 use crate::routes::consumers::ConsumersQuery;
-use crate::routes::queue_reports::QueueQuery;
+use crate::routes::queue_reports::{OwnersQuery, QueueQuery};
 use crate::state::{Api, WeakApi};
 
 /// The handler that the broker calls for each query from another node.
@@ -141,6 +141,9 @@ fn handle_blocking(
         }
         PeerQuery::Queue(id) => {
             reply::<QueueQuery>(routes::queue_reports::local_report(api, id, query))
+        }
+        PeerQuery::QueueOwners(queues) => {
+            reply::<OwnersQuery>(routes::queue_reports::local_owners(api, &queues))
         }
         PeerQuery::DelayedPage(store) => {
             let page = routes::messages::delayed::local_page(api, store, query).ok()?;
