@@ -382,6 +382,7 @@ fn written_definitions_have_no_differences_after_their_import_and_unknown_fields
         "queues": [{"vhost": "shop", "name": "q", "durable": true, "arguments": {}}],
         "bindings": [{"vhost": "shop", "source": "x", "destination": "q", "destination_type": "queue", "routing-key": "k"}],
         "parameters": [],
+        "permissions": [{"vhost": "/", "user": "guest", "configure": ".*", "write": ".*", "read": ".*"}],
     });
     let text = definitions.to_string();
     let fixture = Fixture::start(&text, false);

@@ -230,7 +230,10 @@ pub(super) fn summarize_counts(definitions: &Value) -> String {
 
 /// Prints the differences between the broker and the file, and returns their number.
 fn diff(context: &CommandContext, in_file: &Value) -> Result<usize> {
-    let on_broker = context.client()?.get(&path(context))?;
+    let mut on_broker = context.client()?.get(&path(context))?;
+    if let Ok(caller) = context.client()?.get("/api/whoami") {
+        comparison::omit_access_of_importer(&mut on_broker, in_file, &caller["name"]);
+    }
     let mut differences = differences(&on_broker, &comparison::with_defaults(in_file), cell);
     // RabbitMQ and earlier releases cannot plan an import.
     let plan = (!differences.is_empty()).then(|| {

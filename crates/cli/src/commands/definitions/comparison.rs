@@ -41,6 +41,29 @@ pub(super) fn with_defaults(written: &Value) -> Value {
     definitions
 }
 
+/// Removes the full access that `user` gets to the vhosts of a file by importing it, unless the file has
+/// its own entry for that user. No import creates `/` on a new broker, so access to it is compared.
+pub(super) fn omit_access_of_importer(on_broker: &mut Value, written: &Value, user: &Value) {
+    let Some(permissions) = on_broker
+        .get_mut("permissions")
+        .and_then(Value::as_array_mut)
+    else {
+        return;
+    };
+    permissions.retain(|own| {
+        let is_same = |other: &Value| other["user"] == *user && other["vhost"] == own["vhost"];
+        let is_implied = own["user"] == *user
+            && own["vhost"] != "/"
+            && ["configure", "write", "read"]
+                .into_iter()
+                .all(|key| own[key] == ".*")
+            && items(written, "vhosts")
+                .iter()
+                .any(|vhost| vhost["name"] == own["vhost"]);
+        !is_implied || items(written, "permissions").iter().any(is_same)
+    });
+}
+
 /// Returns whether the plan of an import confirms a difference. Its fields become those of the plan.
 pub(super) fn confirm(found: &mut Difference, plan: &ImportPlan) -> bool {
     let mut changed = plan.differences.iter();
