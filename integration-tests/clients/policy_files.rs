@@ -425,3 +425,25 @@ fn removing_the_last_file_of_version_2_needs_consent_also_after_a_restart() {
     fixture.sluicectl(0, command.trim_end_matches('`'));
     fixture.broker.channel().expect_ready("orders", 4);
 }
+
+#[test]
+fn an_export_has_the_links_of_files_or_warns_of_them() {
+    let text = "
+version: 2
+vhosts:
+  /:
+    upstreams: [{name: open, uri: 'amqp://'}, {name: closed, uri: 'amqp://app:hunter2@localhost'}]
+";
+    let fixture = Fixture::start(text, true);
+    let (exported, warnings) = fixture.sluicectl(0, "policy export");
+    assert!(exported.contains("name: open"), "{exported}");
+    assert!(
+        warnings.contains("federation-upstream/closed"),
+        "{warnings}"
+    );
+    let sent = fixture
+        .broker
+        .http()
+        .get("/api/definitions?file_links=true");
+    assert!(!sent.to_string().contains("hunter2"));
+}

@@ -172,7 +172,9 @@ fn accept(context: &CommandContext, id: &str) -> Result<()> {
 fn export(context: &CommandContext, from: Option<&str>) -> Result<()> {
     let document = match from {
         Some(file) => definitions::read(file)?,
-        None => context.client()?.get(&definitions::path(context))?,
+        None => context
+            .client()?
+            .get(&format!("{}?file_links=true", definitions::path(context)))?,
     };
     let cannot = |why: String| Failure::new(EX_DATAERR, "cannot convert the definitions").why(why);
     let definitions =

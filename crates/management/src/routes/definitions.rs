@@ -12,10 +12,11 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker_core::definitions::{
     Definitions, ExporterInfo, ImportError, ImportNote, ImportPlan, ImportReport, ImportedObject,
-    unknown_fields,
+    ParameterDefinition, unknown_fields,
 };
-use broker_core::metadata::{Destination, Metadata, MetadataChange};
-use broker_core::{Refusal, UserName, VhostName};
+use broker_core::metadata::{Destination, Metadata, MetadataChange, ParameterAuthor};
+use broker_core::policy_value::PolicyValue;
+use broker_core::{Refusal, UserName, VhostName, secrets};
 use management_api::{ImportItem, encoded};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,6 +33,13 @@ use crate::http::path_params::Path;
 use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
+const EXPORT_QUERY: &[QueryParameter] = &[QueryParameter {
+    name: "file_links",
+    json_type: "boolean",
+    description: "Also list the shovels and upstreams that files define. The value is `null` for one \
+                  that has credentials or belongs to a node's configuration.",
+}];
+
 const IMPORT_QUERY: &[QueryParameter] = &[QueryParameter {
     name: "report",
     json_type: "boolean",
@@ -44,6 +52,7 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/definitions",
             get(export)
+                .with_query(EXPORT_QUERY)
                 .post(import)
                 .with_query(IMPORT_QUERY)
                 .returns::<management_api::ImportReport>(),
@@ -51,6 +60,7 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/definitions/{vhost}",
             get(export_vhost)
+                .with_query(EXPORT_QUERY)
                 .post(import_vhost)
                 .with_query(IMPORT_QUERY)
                 .returns::<management_api::ImportReport>(),
@@ -72,6 +82,9 @@ async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) ->
         let exporter = exporter(&api);
         let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
         omit_default_dead_letter_queues(&api, &mut definitions);
+        if query.is_true("file_links") {
+            add_file_links(&api.broker().metadata(), &mut definitions);
+        }
         if let Some(parameters) = &mut definitions.global_parameters {
             parameters.retain(|own| !own.name.starts_with(broker::FILE_REVISIONS_PREFIX));
         }
@@ -101,6 +114,29 @@ fn omit_default_dead_letter_queues(api: &Api, definitions: &mut Definitions) {
                     .is_empty()
         })
     });
+}
+
+/// Adds the links that files define. The secrets in those files are never sent over HTTP.
+fn add_file_links(metadata: &Metadata, definitions: &mut Definitions) {
+    let only_vhost = definitions.original_vhost_name.as_ref();
+    let all = metadata.vhosts().flat_map(|vhost| vhost.parameters());
+    for link in
+        all.filter(|own| own.author.is_file() && only_vhost.is_none_or(|name| *name == own.vhost))
+    {
+        let is_shown = link.author == ParameterAuthor::PolicyFiles
+            && secrets::masked("value", &link.value) == link.value;
+        let value = if is_shown {
+            link.value.clone()
+        } else {
+            PolicyValue::Null
+        };
+        let vhost = only_vhost.is_none().then(|| link.vhost.clone());
+        let parameter = ParameterDefinition::new(vhost, &link.component, &link.name, value);
+        definitions
+            .parameters
+            .get_or_insert_default()
+            .push(parameter);
+    }
 }
 
 /// Builds the response of an export. It has an `ETag`, so that a client can skip an unchanged
@@ -146,6 +182,9 @@ async fn export_vhost(
         let vhost = VhostName::new(vhost);
         let definitions = Definitions::of_vhost(&api.broker().metadata(), &vhost, &exporter);
         let mut definitions = definitions.map_err(definitions_error)?;
+        if query.is_true("file_links") {
+            add_file_links(&api.broker().metadata(), &mut definitions);
+        }
         omit_default_dead_letter_queues(&api, &mut definitions);
         export_response(&definitions, &query, &headers)
     })

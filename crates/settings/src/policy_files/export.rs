@@ -84,6 +84,15 @@ pub fn export_policy_file(
         warnings: Vec::new(),
     };
     name_vhosts(&mut definitions, vhost);
+    if let Some(parameters) = &mut definitions.parameters {
+        for own in parameters.extract_if(.., |own| own.value == PolicyValue::Null) {
+            let name = format!("{}/{}", own.component, own.name);
+            exporter.left_out(
+                &ImportedObject::new("parameter", own.vhost.as_ref(), name),
+                "the broker does not show it; copy it from the file that defines it",
+            );
+        }
+    }
     let users = definitions.users.iter().flatten();
     let plain = users.filter(|own| own.password.is_some() && own.password_hash.is_empty());
     let plain = BTreeSet::from_iter(plain.map(|own| &*own.name));
