@@ -329,3 +329,29 @@ fn every_node_lists_the_owner_of_an_exclusive_queue() {
         expect_soon("the owner", &expected, || owner(node));
     }
 }
+
+#[test]
+fn every_node_plans_with_the_current_counts_and_a_dead_leader_is_not_empty() {
+    let mut cluster = TestCluster::start();
+    let channel = cluster.channel(1);
+    channel.declare(&QueueSpec::durable("q"));
+    let http = cluster.node(2).http();
+    let policy = json!({"pattern": "^q$", "definition": {"expires": 60_000}});
+    let plan = || {
+        http.send("POST", "/api/policies/%2F/p/plan", Some(&policy))
+            .text
+    };
+    expect_soon("an empty queue", &true, || {
+        plan().contains("with 0 messages")
+    });
+    for count in 1..=5 {
+        channel.put_all("q", ["m"]);
+        let planned = plan();
+        assert!(
+            planned.contains(&format!("with {count} message")),
+            "{planned}"
+        );
+    }
+    cluster.kill(1);
+    assert!(plan().contains("cannot be counted"));
+}
