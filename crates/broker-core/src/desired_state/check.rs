@@ -4,6 +4,7 @@
 use super::DesiredState;
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::definitions::{ImportProgress, ImportReport, ImportedObject};
+use crate::link_keys::UPSTREAM;
 use crate::metadata::{FileObject, Metadata};
 use crate::names::VhostName;
 use crate::policy_value::PolicyValue;
@@ -168,7 +169,7 @@ impl Checker {
         }
     }
 
-    /// Checks the exchanges and the queue that a definition or a table of arguments names.
+    /// Checks the exchanges, the queue and the upstream that a definition or a table of arguments names.
     fn references(
         &mut self,
         object: &ImportedObject,
@@ -190,6 +191,7 @@ impl Checker {
             exchange("dead-letter-exchange"),
             exchange("alternate-exchange"),
             queue,
+            get(UPSTREAM).and_then(|name| Some((UPSTREAM, self.missing_upstream(vhost, name)?))),
         ]
         .into_iter()
         .flatten()
@@ -212,6 +214,19 @@ impl Checker {
             "exchange",
             name,
             vhost.exchanges().map(|own| own.record().name.as_str()),
+        ))
+    }
+
+    fn missing_upstream(&self, vhost: &VhostName, name: &str) -> Option<String> {
+        if self.metadata.parameter(UPSTREAM, vhost, name).is_some() {
+            return None;
+        }
+        let all = self.metadata.vhost(vhost).ok()?.parameters();
+        let upstreams = all.filter(|own| *own.component == *UPSTREAM);
+        Some(undeclared(
+            "upstream",
+            name,
+            upstreams.map(|own| &*own.name),
         ))
     }
 

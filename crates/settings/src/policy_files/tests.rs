@@ -590,3 +590,21 @@ fn an_export_is_a_valid_file_with_the_same_objects_and_no_plain_password() {
         plan(&state, &empty).objects.len()
     );
 }
+
+#[test]
+fn version_2_refuses_an_upstream_that_no_file_declares() {
+    let text = "
+version: 2
+vhosts:
+  /:
+    upstreams: [{name: europe, uri: 'amqp://'}]
+    policies: [{name: p, pattern: x, definition: {federation-upstream: europa}}]
+";
+    let dir = PolicyDir::new();
+    let errors = dir.errors(text);
+    assert!(
+        errors[0].contains("no file declares the upstream"),
+        "{errors:?}"
+    );
+    load_policies(&dir.write("p.yaml", &text.replace("europa", "europe"))).expect("no errors");
+}
