@@ -59,6 +59,13 @@ pub(super) fn is_valid(message: &Wire) -> bool {
             let mut all = counts.open.iter().chain(&counts.pending);
             all.all(|count| *count <= TENANT_COUNT_MAX)
         }
+        Wire::Response {
+            response: CallResponse::CurrentCounts(rows),
+            ..
+        } => {
+            let mut all = rows.iter().flatten().flatten();
+            all.all(|count| *count <= QUEUE_COUNT_MAX)
+        }
         Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| node.0 <= NODES_MAX),
         _ => true,
     }

@@ -15,9 +15,6 @@ use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, QUEUES_PER_CALL_MAX};
 use crate::replication::rpc::Leader;
 
-/// Keeps the sum of a queue's counts from overflowing, whatever another node has sent.
-const COUNT_MAX: u64 = u64::MAX / 16;
-
 /// Returns the counts that are sent. Their order is part of the format between nodes.
 fn sent_fields(counts: &mut QueueCounts) -> [&mut u64; 9] {
     [
@@ -66,7 +63,7 @@ impl Replication {
                     continue;
                 };
                 for (sum, count) in sent_fields(total).into_iter().zip(row) {
-                    *sum = count.saturating_add(*sum).min(COUNT_MAX);
+                    *sum += count;
                 }
             }
         }
