@@ -429,6 +429,10 @@ impl InlineFlush for FrameOutbox {
             return;
         }
         state.buffer.clear();
+        if state.has_many_replies() {
+            // The reader may have seen them, and the writer task will not run.
+            self.below_pause_limit.notify_one();
+        }
         state.buffered_replies = 0;
     }
 

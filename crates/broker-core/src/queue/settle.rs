@@ -102,6 +102,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                     self.supersede((*id, place), is_other_client);
                     let lease = self.slot_of(place);
                     let why = if how == Settlement::Ack {
+                        self.hold_until_committed(now, *id, place);
                         RemovalReason::Acked
                     } else {
                         RemovalReason::AutoAcked

@@ -170,6 +170,20 @@ fn a_backlog_precedes_new_groups_and_has_no_keys_also_in_a_replay() {
 }
 
 #[test]
+fn a_replicated_group_also_awaits_the_commit_of_an_ack_to_an_earlier_leader() {
+    let mut queue = QueueMachine::new(QueueKind::Quorum, &settings(), NOW);
+    for id in 1..=2 {
+        publish(&mut queue, entry(id), keyed(id));
+    }
+    queue.hold_back(EntryId(u64::MAX));
+    let ids = [EntryId(1)];
+    queue.settle_after_failover(NOW, &ids, Settlement::Ack, |_| false, &mut Vec::new());
+    assert_eq!(queue.next_ready(), None);
+    assert!(queue.on_removals_committed(NOW, ids.into_iter()));
+    assert_eq!(queue.next_ready(), Some(EntryId(2)));
+}
+
+#[test]
 fn a_replicated_group_continues_when_its_ack_is_committed_or_the_log_has_stalled() {
     let (mut queue, mut out) = (
         QueueMachine::new(QueueKind::Quorum, &settings(), NOW),

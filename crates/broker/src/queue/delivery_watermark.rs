@@ -78,7 +78,7 @@ impl QueueState {
 
     /// Holds back the uncovered messages, and the returned ones, which wait for the commit of their
     /// counts (`delivery_records`).
-    fn hold_back_uncovered(&mut self) {
+    pub(super) fn hold_back_uncovered(&mut self) {
         let first = self.first_uncovered();
         self.machine.hold_back(first);
     }

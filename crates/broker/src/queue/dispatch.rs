@@ -28,6 +28,10 @@ impl Queue {
         let is_unsure =
             context.is_fenced(self.driver) || context.is_starting() || state.awaits_removal;
         state.machine.set_suspended(is_unsure);
+        // Ordered groups must also wait for the commit of the acks that precede the take-over.
+        if is_unsure && self.driver.is_replicated() && state.machine.has_groups() {
+            state.hold_back_uncovered();
+        }
         // A client can reach the queue before the queue is notified that the resync has ended.
         if !is_unsure && self.driver.is_replicated() && !state.has_taken_over() {
             self.take_over(context, state);

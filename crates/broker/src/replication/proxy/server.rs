@@ -88,6 +88,7 @@ impl Replication {
         match call {
             Call::ReplicaStatus => return self.serve_replica_status(queue),
             Call::CommittedMembers { group } => return self.serve_committed_members(group),
+            Call::CurrentCounts(queues) => return self.serve_current_counts(&queues),
             Call::HasRequester(name) => {
                 let consumers = self.engine.direct_replies.has_local_requester(&name).into();
                 return CallResponse::Counts {
@@ -116,6 +117,7 @@ impl Replication {
             | Call::Purge
             | Call::LoggedPurge { .. }
             | Call::HasRequester(_)
+            | Call::CurrentCounts(_)
             | Call::Stream(_)
             | Call::ReadCopies(_)
             | Call::Salvage(_)
