@@ -48,15 +48,27 @@ class Node:
     async def get(self, listener: str, path: str) -> bytes:
         return await self.request("GET", listener, path)
 
-    async def request(self, method: str, listener: str, path: str) -> bytes:
+    async def put(self, path: str, content: object) -> None:
+        await self.request("PUT", "management", f"/api/{path}", json.dumps(content))
+
+    async def delete(self, path: str) -> None:
+        await self.request("DELETE", "management", f"/api/{path}")
+
+    async def add_vhost(self, vhost: str, user: str = "guest") -> None:
+        await self.put(f"vhosts/{vhost}", {})
+        everything = dict.fromkeys(("configure", "write", "read"), ".*")
+        await self.put(f"permissions/{vhost}/{user}", everything)
+
+    async def request(self, method: str, listener: str, path: str, content: str = "") -> bytes:
         """Return the body of an HTTP response."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.listeners[listener])
         with contextlib.closing(writer):
             login = base64.b64encode(b"guest:guest").decode()
-            headers = f"Authorization: Basic {login}\r\nContent-Length: 0\r\n"
-            writer.write(f"{method} {path} HTTP/1.0\r\n{headers}\r\n".encode())
+            headers = f"Authorization: Basic {login}\r\nContent-Length: {len(content)}\r\n"
+            headers += "Content-Type: application/json\r\n"
+            writer.write(f"{method} {path} HTTP/1.0\r\n{headers}\r\n{content}".encode())
             head, _, body = (await reader.read()).partition(b"\r\n\r\n")
-        if head.split()[1:2] != [b"200"]:
+        if head.split()[1:2] not in ([b"200"], [b"201"], [b"204"]):
             raise BenchmarkError(f"{method} {path} failed: {body[:200].decode(errors='replace')}")
         return body
 
@@ -66,9 +78,15 @@ class Node:
         return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
 
     def memory_mib(self, field: str) -> float:
-        """Return `VmRSS`, the resident memory, or `VmHWM`, its peak."""
+        """Return `VmRSS`, the resident memory, `VmHWM`, its peak, or `RssAnon`, without files."""
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition(f"{field}:")[2].split()[0]) / 1024
+
+    def socket_bytes(self) -> dict[int, int]:
+        """Return the bytes in the kernel buffers of each AMQP connection, by the client's port."""
+        established = rf":{self.listeners['amqp']:04X} \w+:(\w+) 01 (\w+):(\w+)"
+        rows = re.findall(established, Path("/proc/net/tcp").read_text())
+        return {int(port, 16): int(unsent, 16) + int(unread, 16) for port, unsent, unread in rows}
 
 
 def is_free(port: int) -> bool:
@@ -158,7 +176,8 @@ async def amqp_ports(nodes: Sequence[Node]) -> list[int]:
     return await asyncio.gather(*(node.wait_until_ready() for node in nodes))
 
 
-async def leader_index(asked: Node, queue: str) -> int:
+async def leader_index(asked: Node, queue: str, vhost: str = "%2F") -> int:
     """Return the position of a queue's leader among the nodes."""
-    leader = json.loads(await asked.get("management", f"/api/queues/%2F/{queue}"))["leader"]
+    found = json.loads(await asked.get("management", f"/api/queues/{vhost}/{queue}"))
+    leader = found["node" if found["type"] == "classic" else "leader"]
     return int(re.findall(r"\d+", leader)[0]) - 1
