@@ -10,6 +10,7 @@
 `fanout`         Small messages fill 50 queues, at a watermark of 307 MiB.
 `start-memory`   A node starts with 3 million tiny messages, at a watermark of 128 MiB.
 `start-reads`    A node starts with 100 deep queues.
+`deep-queue`     One queue of tiny messages fills, restarts and drains, at a watermark of 256 MiB.
 """
 
 import argparse
@@ -27,7 +28,7 @@ from benchmark_kit import command
 from benchmark_kit.client import connected
 from benchmark_kit.cluster import Node, amqp_ports, free_ports, running, standalone
 from benchmark_kit.load import QUORUM, generate, longest_wait
-from benchmark_kit.volume import CLOUD, mounted
+from benchmark_kit.volume import CLOUD, VOLUME_BYTES, mounted
 
 MIB = 1 << 20
 FILL = f"{QUORUM} --consumers 0 --confirm-window 2000 --write-batch 64 --idle 30"
@@ -36,6 +37,8 @@ SMALL_JOURNAL = ["storage.journal_file_size=16MiB", "storage.journal_cap=64MiB"]
 STALL_SECONDS, POLL_SECONDS = 5, 0.05
 DECLARING_CONNECTIONS = 50
 OUT_OF_ORDER_MESSAGES = 30_000
+# The volume of the deep queue is larger by this for each message. What is written takes memory.
+DEEP_MESSAGE_BYTES = 128
 
 
 @dataclass
@@ -202,6 +205,23 @@ async def start_reads(start: Start) -> str:
     return f"read {read:.0f} MiB in {seconds:.1f} s; the journal had {journal / MIB:.0f} MiB"
 
 
+async def deep_queue(start: Start) -> str:
+    async with start(["memory.high_watermark=256MiB"]) as bench:
+        wanted = bench.options.messages
+        filled = await bench.load(f"{FILL} --queue q --size 8 --messages {wanted}")
+        filling = bench.peak_mib() / 256
+        seconds = await bench.restart()
+        starting = bench.peak_mib() / 256
+        consumer = f"{QUORUM} --producers 0 --prefetch 2000 --ack-every 100 --idle 30"
+        drained = await bench.load(f"{consumer} --queue q --messages {filled['confirmed']}")
+        return (
+            f"{filled['confirmed']} of {wanted} confirmed at {filled['confirm_rate']:.0f} msg/s "
+            f"in {filling:.2f} watermarks; a start took {seconds:.1f} s and {starting:.2f}; "
+            f"{drained['consumed']} drained at {drained['consume_rate']:.0f} msg/s "
+            f"in {bench.peak_mib() / 256:.2f}"
+        )
+
+
 SCENARIOS: dict[str, Callable[[Start], Awaitable[str]]] = {
     scenario.__name__.replace("_", "-"): scenario
     for scenario in (
@@ -212,16 +232,17 @@ SCENARIOS: dict[str, Callable[[Start], Awaitable[str]]] = {
         fanout,
         start_memory,
         start_reads,
+        deep_queue,
     )
 }
 
 
-def starter(options: argparse.Namespace, program: Path, directory: Path) -> Start:
+def starter(options: argparse.Namespace, program: Path, directory: Path, size: int) -> Start:
     @contextlib.asynccontextmanager
     async def start(settings: Sequence[str]) -> AsyncIterator[Bench]:
         with contextlib.ExitStack() as stack:
             numbers = range(1, options.nodes + 1)
-            volumes = (mounted(directory / f"node-{number}", CLOUD) for number in numbers)
+            volumes = (mounted(directory / f"node-{number}", CLOUD, size) for number in numbers)
             stalls = [stack.enter_context(volume) for volume in volumes]
             started = (
                 running(program, directory, free_ports(options.nodes), settings=settings)
@@ -237,8 +258,9 @@ def starter(options: argparse.Namespace, program: Path, directory: Path) -> Star
 
 async def compare(options: argparse.Namespace, root: Path) -> None:
     for scenario in options.only or SCENARIOS:
+        extra = options.messages * DEEP_MESSAGE_BYTES if scenario == "deep-queue" else 0
         for name, program in options.broker:
-            start = starter(options, program, root / f"{scenario}-{name}")
+            start = starter(options, program, root / f"{scenario}-{name}", VOLUME_BYTES + extra)
             figures = await asyncio.wait_for(SCENARIOS[scenario](start), options.timeout)
             print(f"{scenario}, {name}: {figures}", flush=True)
 
@@ -250,6 +272,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1)
     parser.add_argument("--queues", type=int, default=5000, help="in which backlogs grow")
     parser.add_argument("--seconds", type=int, default=60, help="for which they grow")
+    parser.add_argument("--messages", type=int, default=100_000_000, help="in the deep queue")
     command.run(compare, command.parse_options(parser))
 
 

@@ -37,11 +37,8 @@ OPEN_DIRECT_IO = 1
 REQUEST, TRANSFER = struct.Struct("<4xIQ24x"), struct.Struct("<8xQI20x")
 FLAGS = ASYNC_READ | BIG_WRITES | ASYNC_DIO | MAX_PAGES
 LIMITS = (QUEUE_DEPTH, QUEUE_DEPTH, OPERATION_BYTES, OPERATION_BYTES // mmap.PAGESIZE)
-ATTRIBUTES = struct.pack("<Q8xQQ44xII20x", 1 << 30, 1, VOLUME_BYTES, 0o100600, 1)
 FIXED_REPLIES = {
     INIT: struct.pack("<II4xIHHI4xH34x", 7, 31, FLAGS, *LIMITS),
-    GETATTR: ATTRIBUTES,
-    SETATTR: ATTRIBUTES,
     OPEN: struct.pack("<8xI4x", OPEN_DIRECT_IO),
 }
 
@@ -57,9 +54,11 @@ CLOUD = Speed(125e6, 3000)
 class Device:
     """Serves the requests for the FUSE file."""
 
-    def __init__(self, fuse: int, speed: Speed) -> None:
+    def __init__(self, fuse: int, size: int, speed: Speed) -> None:
         self.fuse, self.speed = fuse, speed
-        self.blocks = mmap.mmap(-1, VOLUME_BYTES, flags=mmap.MAP_PRIVATE)
+        attributes = struct.pack("<Q8xQQ44xII20x", 1 << 30, 1, size, 0o100600, 1)
+        self.replies = {**FIXED_REPLIES, GETATTR: attributes, SETATTR: attributes}
+        self.blocks = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE)
         self.buffer = memoryview(bytearray(2 * OPERATION_BYTES))
         self.bytes_clock = self.operations_clock = 0.0
         # The time, the request's id and the body of each reply that is not due yet.
@@ -85,8 +84,8 @@ class Device:
         elif opcode == WRITE:
             self.blocks[offset : offset + size] = self.buffer[REQUEST.size + TRANSFER.size :][:size]
             self.pending.append((self.schedule(size), request, struct.pack("<I4x", size)))
-        elif opcode in FIXED_REPLIES:
-            self.reply(request, FIXED_REPLIES[opcode])
+        elif opcode in self.replies:
+            self.reply(request, self.replies[opcode])
         elif opcode not in UNANSWERED:
             self.reply(request, b"", errno.ENOSYS)
 
@@ -113,7 +112,9 @@ def run(*command: str | Path) -> str:
 
 
 @contextlib.contextmanager
-def mounted(directory: Path, speed: Speed) -> Iterator[Callable[[float], None]]:
+def mounted(
+    directory: Path, speed: Speed, size: int = VOLUME_BYTES
+) -> Iterator[Callable[[float], None]]:
     """Mount an empty volume, and return a function that begins a stall of so many seconds."""
     directory.mkdir(parents=True)
     image = directory.with_suffix(".volume")
@@ -126,7 +127,7 @@ def mounted(directory: Path, speed: Speed) -> Iterator[Callable[[float], None]]:
             stack.callback(run, "umount", "--lazy", image)
             # In a session of its own, it outlasts Ctrl-C and can serve the unmount.
             device = subprocess.Popen(
-                [sys.executable, "-B", "-m", __name__, *map(str, (fuse.fileno(), *speed))],
+                [sys.executable, "-B", "-m", __name__, *map(str, (fuse.fileno(), size, *speed))],
                 cwd=Path(__file__).parent.parent,
                 stdin=subprocess.PIPE,
                 text=True,
@@ -143,4 +144,4 @@ def mounted(directory: Path, speed: Speed) -> Iterator[Callable[[float], None]]:
 
 
 if __name__ == "__main__":
-    Device(int(sys.argv[1]), Speed(*map(float, sys.argv[2:]))).serve()
+    Device(int(sys.argv[1]), int(sys.argv[2]), Speed(*map(float, sys.argv[3:]))).serve()
