@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Measure three nodes with many quorum queues: how they grow, idle, and restart.
 
-Each broker gets a cluster on loopback. Many connections declare the queues and fill them, while
-nacks and elections are counted. The cluster is then measured at rest, and killed with SIGKILL.
+Each broker gets a cluster on loopback. Many connections declare the queues, and publish to each
+right after declaring it, while refusals, nacks and elections are counted. The cluster is then
+measured at rest, and killed with SIGKILL.
 
 A round starts the three nodes at once, publishes through each of them to a sample of queues that
 covers every replica group, and kills them again when all of that is confirmed. Rounds alternate
@@ -23,7 +24,7 @@ from dataclasses import astuple, dataclass
 from pathlib import Path
 
 from benchmark_kit import BenchmarkError, command
-from benchmark_kit.client import connected
+from benchmark_kit.client import RefusedError, connected
 from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, running
 
 # A connection declares one queue at a time, and so does an import of definitions.
@@ -31,7 +32,7 @@ DECLARING_CONNECTIONS = 600
 # Queues that are declared one after the other go to the replica groups in turn.
 CONSECUTIVE_QUEUES = 32
 SPREAD_QUEUES = 32
-CONFIRM_WINDOW = 1000
+REFUSAL_PAUSE_SECONDS = 1
 SETTLING_SECONDS = 10
 IDLE_SECONDS = 20
 SCRAPES = 5
@@ -97,10 +98,25 @@ class Cluster:
         print(f"{self.directory.name}: {text}", flush=True)
 
     async def grow(self, nodes: Sequence[Node]) -> None:
+        refusals, nacks, longest = 0, 0, 0.0
+
         async def declare(port: int, queues: Iterator[int]) -> None:
-            async with connected(port) as client:
-                for queue in queues:
-                    await client.declare(*queue_names([queue]))
+            nonlocal refusals, nacks, longest
+            queue, since = next(queues, None), time.monotonic()
+            while queue is not None:
+                try:
+                    async with connected(port) as client:
+                        while queue is not None:
+                            await client.declare(*queue_names([queue]))
+                            rejected = await client.publish(queue_names([queue]) * self.messages)
+                            nacks += rejected
+                            longest = max(longest, time.monotonic() - since)
+                            queue, since = next(queues, None), time.monotonic()
+                except RefusedError as error:
+                    if not refusals:
+                        self.report(f"at queue {queue}, {error}")
+                    refusals += 1
+                    await asyncio.sleep(REFUSAL_PAUSE_SECONDS)
 
         ports = await amqp_ports(nodes)
         before, began = elections(nodes), time.monotonic()
@@ -108,15 +124,9 @@ class Cluster:
         connections = range(DECLARING_CONNECTIONS)
         await asyncio.gather(*(declare(ports[each % NODES], shared) for each in connections))
         await declare(ports[0], iter(self.consecutive))
-        declared, nacks = time.monotonic(), 0
-        async with connected(ports[0]) as client:
-            for _ in range(self.messages):
-                for first in range(0, self.queues, CONFIRM_WINDOW):
-                    window = range(self.queues)[first : first + CONFIRM_WINDOW]
-                    nacks += await client.publish(queue_names(window))
         self.report(
-            f"declared in {declared - began:.1f} s, filled in {time.monotonic() - declared:.1f} s, "
-            f"{nacks} nacks, {elections(nodes) - before} elections"
+            f"grew in {time.monotonic() - began:.1f} s, the slowest queue took {longest:.1f} s, "
+            f"{refusals} refusals, {nacks} nacks, {elections(nodes) - before} elections"
         )
 
     async def measure_at_rest(self, nodes: Sequence[Node]) -> None:
