@@ -20,8 +20,6 @@ from .cluster import Node, leader_index
 FAILURES = (BenchmarkError, OSError, asyncio.IncompleteReadError)
 WORKERS = Path(__file__).parent / "workers"
 FILL_WINDOW_BYTES = 4_000_000
-# Queues fill one at a time, so that a scenario does not begin in a memory alarm.
-FILLING = asyncio.Lock()
 # After a load, a client gives up when nothing has happened for this long.
 IDLE_SECONDS = 10
 # A leak that nothing refuses ends here, where a container would have been killed.
@@ -55,8 +53,7 @@ class Tenant:
                     while await client.publish_once([queue], headers, bytes(size)):
                         await asyncio.sleep(RETRY_SECONDS)
 
-        async with FILLING:
-            await asyncio.gather(*map(publish, range(window)))
+        await asyncio.gather(*map(publish, range(window)))
 
     async def run(
         self, places: Sequence[int], work: Callable[[Client, int], Awaitable[None]]

@@ -29,6 +29,7 @@ pub mod link_keys;
 mod message_view;
 pub mod metadata;
 pub mod names;
+mod object_kind;
 pub mod object_memory;
 pub mod pattern;
 pub mod permission;

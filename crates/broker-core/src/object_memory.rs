@@ -10,10 +10,9 @@
 
 pub mod sizes;
 
-use serde::{Deserialize, Serialize};
-
 use crate::accounting::release;
 use crate::names::VhostName;
+pub use crate::object_kind::ObjectKind;
 use crate::refusal::{Refusal, Result};
 
 /// The percentage of the watermark for all objects. A single vhost gets half of the watermark.
@@ -29,47 +28,6 @@ const WATERMARK_BYTES_MIN: u64 = 64 << 20;
 /// The channels and consumers of a connection may always take this much, so that a new worker can
 /// drain a queue while another connection leaks.
 pub const CONNECTION_ALLOWANCE_BYTES: u64 = 64 << 10;
-
-/// A kind of object that is charged to its vhost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ObjectKind {
-    /// A queue or a stream, without its messages.
-    Queue,
-    /// An exchange.
-    Exchange,
-    /// A binding.
-    Binding,
-    /// A channel.
-    Channel,
-    /// A consumer.
-    Consumer,
-}
-
-impl ObjectKind {
-    const ALL: [Self; 5] = [
-        Self::Queue,
-        Self::Exchange,
-        Self::Binding,
-        Self::Channel,
-        Self::Consumer,
-    ];
-
-    /// Returns the noun in the singular.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Queue => "queue",
-            Self::Exchange => "exchange",
-            Self::Binding => "binding",
-            Self::Channel => "channel",
-            Self::Consumer => "consumer",
-        }
-    }
-
-    /// Returns whether such objects are in the metadata. The others belong to a connection.
-    pub fn is_topology(self) -> bool {
-        !matches!(self, Self::Channel | Self::Consumer)
-    }
-}
 
 /// The number and the estimated size of objects, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

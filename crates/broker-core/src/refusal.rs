@@ -21,7 +21,7 @@ pub use stream::StreamError;
 
 use crate::ids::NodeId;
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
-use crate::object_memory::ObjectKind;
+use crate::object_kind::ObjectKind;
 use crate::settings::QueueKind;
 
 /// The result of an operation that may be refused.

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |
 //! | `metadata_group`, `queue_group` | The state machines of the Raft groups |
+//! | `log_memory` | Has the journal flushed early when the logs take too much memory |
 //! | `metadata_compaction` | Frees the metadata log after a burst of changes |
 //! | `early_batches`, `snapshot` | Batches that precede their queue; members that are far behind |
 //! | `salvage` | Supplies a member that starts with damaged files |
@@ -41,6 +42,7 @@ mod inherited_links;
 pub(crate) mod inspect;
 mod journal;
 mod lease;
+mod log_memory;
 pub(crate) mod membership;
 mod metadata_compaction;
 mod metadata_group;

@@ -420,6 +420,13 @@ impl Storage {
         Arc::clone(&self.headroom)
     }
 
+    /// See [`Journal::seal`]. Does nothing unless the journal runs.
+    pub fn seal_journal_file(&self) {
+        if let Some(running) = &*self.running.lock() {
+            running.journal_handle.seal();
+        }
+    }
+
     /// Returns whether a sealed journal file, such as a replayed one, is waiting to be flushed.
     pub fn has_sealed_journal_files(&self) -> bool {
         let running = self.running.lock();

@@ -24,7 +24,7 @@ instructions:
   'queue: a life without acks, classic': 922.7
   'queue: a life, classic': 1196.5
   'queue: a life, quorum': 1209.8
-  'queue: a life, quorum, 100,000 deep': 1479.1
+  'queue: a life, quorum, 100,000 deep': 1798.3
   'queue: settle 1,000 at once': 274.1
   'route: direct, one of 10,000': 962.0
   'route: topic, none of 10,000': 2315.0

@@ -1,10 +1,17 @@
 //! Sums the estimated memory of the vhosts' topologies, and finds what a change would add to it.
 
 use super::binding::BindingRequest;
-use super::{Metadata, MetadataChange};
+use super::{Binding, Metadata, MetadataChange};
 use crate::accounting::release;
 use crate::names::VhostName;
 use crate::object_memory::{ObjectKind, SharedUsage, sizes};
+
+impl Binding {
+    pub(super) fn estimated_bytes(&self) -> u64 {
+        let names = self.source.as_str().len() + self.destination.name().len();
+        sizes::binding(names + self.key.len(), &self.arguments)
+    }
+}
 
 impl Metadata {
     /// Returns the memory of the queues, exchanges and bindings of a vhost and of all others.
@@ -59,7 +66,7 @@ impl Metadata {
                 let target = found.target(destination)?;
                 let binding = BindingRequest::new(source, destination, key, arguments).binding();
                 let existing = found.find_binding(slot, target, key, &binding.arguments);
-                let bytes = sizes::binding(&binding);
+                let bytes = binding.estimated_bytes();
                 existing
                     .is_none()
                     .then_some((vhost, ObjectKind::Binding, bytes))

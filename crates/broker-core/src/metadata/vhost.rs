@@ -247,7 +247,7 @@ impl Vhost {
         let mut gone = Vec::with_capacity(outgoing.len() + incoming.len());
         let mut shared_bytes = self.exchange_at(slot).shared_binding_bytes();
         for (binding, target) in outgoing {
-            let bytes = sizes::binding(&binding) + std::mem::take(&mut shared_bytes);
+            let bytes = binding.estimated_bytes() + std::mem::take(&mut shared_bytes);
             self.objects.remove(ObjectKind::Binding, bytes);
             // A binding of the exchange to itself is also in `incoming`, which was taken above.
             if target != BindingTarget::Exchange(slot) {
@@ -321,7 +321,7 @@ impl Vhost {
         let exchange = self.exchange_at_mut(source);
         let shared_before = exchange.shared_binding_bytes();
         exchange.add_binding(target, binding.clone(), sequence);
-        let bytes = sizes::binding(&binding) + exchange.shared_binding_bytes() - shared_before;
+        let bytes = binding.estimated_bytes() + exchange.shared_binding_bytes() - shared_before;
         self.objects.add(ObjectKind::Binding, bytes);
         let incoming = IncomingBinding { source, binding };
         match target {
@@ -348,7 +348,7 @@ impl Vhost {
         let exchange = self.exchange_at_mut(source);
         let shared_before = exchange.shared_binding_bytes();
         exchange.remove_binding(target, binding);
-        let bytes = sizes::binding(binding) + shared_before - exchange.shared_binding_bytes();
+        let bytes = binding.estimated_bytes() + shared_before - exchange.shared_binding_bytes();
         self.objects.remove(ObjectKind::Binding, bytes);
     }
 

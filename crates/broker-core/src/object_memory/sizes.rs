@@ -5,8 +5,6 @@
 
 use amqp::{Table, Value};
 
-use crate::metadata::Binding;
-
 const QUEUE_BYTES: u64 = 2_048;
 const EXCHANGE_BYTES: u64 = 768;
 const BINDING_BYTES: u64 = 448;
@@ -37,9 +35,8 @@ pub(crate) fn exchange(name: &str, arguments: &Table) -> u64 {
 }
 
 /// Returns the size of a binding, without its words in a topic exchange.
-pub(crate) fn binding(binding: &Binding) -> u64 {
-    let names = binding.source.as_str().len() + binding.destination.name().len();
-    BINDING_BYTES + text(names + binding.key.len()) + table(&binding.arguments)
+pub(crate) fn binding(names_and_key_len: usize, arguments: &Table) -> u64 {
+    BINDING_BYTES + text(names_and_key_len) + table(arguments)
 }
 
 /// Returns the size of a consumer. `needs_task` is true for a stream and in a cluster.

@@ -216,6 +216,7 @@ impl ConsumerSlots {
     }
 
     /// Returns the slot with this number, which must be in use.
+    #[inline]
     pub(super) fn get_mut(&mut self, at: u32) -> &mut ConsumerSlot {
         self.slots[at as usize]
             .as_mut()

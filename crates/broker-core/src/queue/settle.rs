@@ -167,7 +167,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (mut acked, mut last) = (Amount::default(), None);
         self.table.with_cursor(cell_index, |cursor| {
             for id in ids {
-                let (_, message) = cursor.peek().filter(|(next, _)| next == id)?;
+                let (next, message) = cursor.peek()?;
+                if next.0 != id.0 {
+                    return None;
+                }
                 let State::Unacked(hold) = message.state else {
                     return None;
                 };
@@ -186,7 +189,9 @@ impl<C: ContentHandle> QueueMachine<C> {
                 if !lease.is_in_ring() {
                     refresh_slot(&mut self.slots, &mut self.round_robin, at);
                 }
-                take_history(&mut self.histories, place);
+                if self.histories.is_some() {
+                    take_history(&mut self.histories, place);
+                }
                 let (id, message) = cursor.take()?;
                 acked.add(message.bytes);
                 last = Some(place);

@@ -2,7 +2,7 @@
 //! and who caused it.
 
 use super::{Refusal, StreamError, TenantLimitKind};
-use crate::object_memory::ObjectKind;
+use crate::object_kind::ObjectKind;
 
 /// The AMQP reply codes that a refusal can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn freed_blocks_are_reused_and_the_last_one_deletes_the_file() {
         let dir = tempfile::tempdir().unwrap();
-        let spill = OutboxSpill::new(crate::BrokerOptions::new(dir.path()).open_data_dir());
+        let spill = OutboxSpill::new(DataDir::new(Arc::new(storage::RealDisk), dir.path()));
         let output = Vec::from_iter((0..150_000u32).map(|nth| (nth % 251) as u8));
         let write_from = |from| {
             spill

@@ -37,6 +37,7 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
                 });
             }
         }
+        timers.prune(alive.context.queues.len(), |id| alive.context.has_queue(id));
         drop(alive);
         // A queue with many messages to expire or drop is due again at once. Without this yield,
         // the runtime would never poll its sockets.

@@ -124,10 +124,13 @@ impl Engine {
         let alarms = &self.context.flow.alarms;
         let (used, explained) = (alarms.memory_used(), self.context.flow.memory.root.used());
         let freed = &self.context.flow.trim;
-        if !freed
-            .lock()
-            .is_due(now, used, explained, alarms.is_low_on_memory())
-        {
+        if !freed.lock().is_due(
+            now,
+            used,
+            explained,
+            alarms.is_low_on_memory()
+                || alarms.uses_percent(super::memory_monitor::NEAR_WATERMARK_PERCENT),
+        ) {
             return;
         }
         let (freed, engine) = (Arc::clone(freed), self.weak_engine.clone());

@@ -36,7 +36,7 @@ const BLOCK_ALL_AFTER: Millis = Millis(1_000);
 const PAGE_OUT_BYTES_MIN: u64 = 256 << 10;
 
 /// The percentage of the watermark from which the process counts as close to a memory alarm.
-const NEAR_WATERMARK_PERCENT: u64 = 75;
+pub(super) const NEAR_WATERMARK_PERCENT: u64 = 75;
 
 /// The percentage of the watermark below which the throttle keeps the process. The rest is for what is in
 /// flight, and for the page-out itself.

@@ -31,6 +31,7 @@ impl Replication {
         }
         self.tick_clock_handover();
         self.tick_metadata_compaction();
+        self.tick_log_memory();
         if self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
             self.start_transfers();

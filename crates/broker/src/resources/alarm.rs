@@ -118,6 +118,12 @@ impl Alarms {
         self.memory_used_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns whether that memory is at least this percentage of the watermark.
+    pub(crate) fn uses_percent(&self, percent: u64) -> bool {
+        self.memory_limit()
+            .is_some_and(|limit| self.memory_used() >= limit / 100 * percent)
+    }
+
     /// Measures the resident memory of the process, and sets or clears the memory alarm.
     pub(crate) fn check_memory(&self) {
         let Some(used_bytes) = (self.resident_bytes)() else {

@@ -7,6 +7,8 @@ use broker_core::{Millis, Timestamp};
 
 /// The least unexplained memory that is worth a trim.
 const TRIM_BYTES_MIN: u64 = 64 << 20;
+/// Near an alarm, the resident memory divided by this is enough.
+const NEAR_ALARM_DIVISOR: u64 = 8;
 /// A trim is effective if it frees more than the resident memory divided by this.
 const EFFECTIVE_DIVISOR: u64 = 16;
 /// The shortest regular interval between trims. Each ineffective trim doubles the interval.
@@ -42,20 +44,23 @@ impl TrimSchedule {
         now: Timestamp,
         used_bytes: u64,
         explained_bytes: u64,
-        is_alarmed: bool,
+        is_near_alarm: bool,
     ) -> bool {
         let unexplained_bytes = used_bytes.saturating_sub(explained_bytes);
-        let timeout = match is_alarmed {
-            _ if unexplained_bytes >= self.last_unexplained_bytes + TRIM_BYTES_MIN => {
-                INTERVAL_GROWING
-            }
+        let bytes_min = if is_near_alarm {
+            TRIM_BYTES_MIN.min(used_bytes / NEAR_ALARM_DIVISOR)
+        } else {
+            TRIM_BYTES_MIN
+        };
+        let timeout = match is_near_alarm {
+            _ if unexplained_bytes >= self.last_unexplained_bytes + bytes_min => INTERVAL_GROWING,
             true => INTERVAL_MIN,
             false => self.interval,
         };
         let waits = self
             .last_at
             .is_some_and(|last| now.since(last).0 < timeout.0);
-        if waits || unexplained_bytes < TRIM_BYTES_MIN {
+        if waits || unexplained_bytes < bytes_min {
             return false;
         }
         self.last_at = Some(now);

@@ -432,6 +432,11 @@ impl Gossip {
     /// Sends the statistics of the queues that this node leads, among the `changed` ones or all.
     fn send_queue_stats(&self, host: &impl Host, changed: &[QueueId], scan: Scan) {
         let are_all = scan != Scan::Changed;
+        if are_all {
+            self.stats
+                .received
+                .retain(|queue, _| host.engine().context.has_queue(*queue));
+        }
         // A node that refuses parked messages lists their queue each time.
         let changed = BTreeSet::from_iter(changed.iter().copied());
         let queues: Vec<Arc<Queue>> = if are_all {
