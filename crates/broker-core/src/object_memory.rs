@@ -15,6 +15,8 @@ use crate::names::VhostName;
 pub use crate::object_kind::ObjectKind;
 use crate::refusal::{Refusal, Result};
 
+/// What the program and the least in-flight budget take. The watermark counts without it.
+const BASE_BYTES: u64 = 64 << 20;
 /// The percentage of the watermark for all objects. A single vhost gets half of the watermark.
 const POOL_PERCENT: u64 = 75;
 /// The percentage of the watermark for each reserve.
@@ -134,7 +136,10 @@ impl ObjectBudget {
 
     /// Returns the size up to which objects of this kind may take all objects of the vhost.
     fn limit_for(&self, kind: ObjectKind) -> u64 {
-        let watermark = self.watermark_bytes.max(WATERMARK_BYTES_MIN);
+        let watermark = self
+            .watermark_bytes
+            .saturating_sub(BASE_BYTES)
+            .max(WATERMARK_BYTES_MIN);
         let share = |percent: u64, other_bytes: u64| {
             (watermark / 100 * percent).saturating_sub(other_bytes) / 3 * 2
         };
@@ -167,7 +172,7 @@ mod tests {
             }
         };
         let budget = ObjectBudget {
-            watermark_bytes: 1_000 * MIB,
+            watermark_bytes: 1_000 * MIB + BASE_BYTES,
             topology: usage(ObjectKind::Queue, queues),
             clients: usage(ObjectKind::Channel, channels),
         };

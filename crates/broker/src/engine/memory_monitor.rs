@@ -100,8 +100,41 @@ impl Engine {
             (watermark / 100 * THROTTLE_END_PERCENT).saturating_sub(alarms.memory_used());
         // The throttle begins in the second half of this headroom, which is where paging begins.
         let headroom_bytes = watermark / 100 * 2 * (THROTTLE_END_PERCENT - NEAR_WATERMARK_PERCENT);
-        backlog.set_paging_rate(throttled_rate(left_bytes, headroom_bytes).filter(|_| is_due));
+        let of_process = throttled_rate(left_bytes, headroom_bytes).filter(|_| is_due);
+        backlog.set_paging_rate(
+            of_process
+                .into_iter()
+                .chain(self.rate_for_replicas())
+                .reduce(f64::min),
+        );
         is_due
+    }
+
+    /// Returns the rate that lets replicated queues page out before the producers' pool is full. A
+    /// replica cannot hold their publishers, which may be on other nodes, so it would raise an alarm.
+    fn rate_for_replicas(&self) -> Option<f64> {
+        let meter = &self.context.flow.memory.producer_pool().meter;
+        let (mark, limit) = meter
+            .high_water()
+            .zip(meter.limit())
+            .filter(|_| self.context.is_clustered())?;
+        let headroom_bytes = (limit / 100 * THROTTLE_END_PERCENT).checked_sub(mark)?;
+        let excess_bytes = meter.used().checked_sub(mark)?;
+        let replicated = self
+            .context
+            .queues
+            .iter()
+            .filter(|queue| queue.driver.is_replicated());
+        let pageable = replicated.filter_map(|queue| {
+            queue.with_state_unloaded(|state| {
+                state.memory.resident_bytes() - state.memory.index_bytes()
+            })
+        });
+        throttled_rate(
+            headroom_bytes.saturating_sub(excess_bytes),
+            2 * headroom_bytes,
+        )
+        .filter(|_| pageable.sum::<u64>() > mark / 2)
     }
 
     /// Waits until `coming_bytes` more would take the process at most `excess_bytes` beyond its

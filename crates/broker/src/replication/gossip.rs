@@ -87,6 +87,7 @@ pub(crate) struct Gossip {
     /// Whether a node runs shovels and federation links. It is reachable long before it does, and
     /// must not be assigned any until then.
     pub(super) runs_links: Announced<bool>,
+    paging_rate: Announced<Option<u64>>,
     pub(super) shared_settings: Announced<SettingValues>,
     pub(super) group_reports: Announced<GroupReport>,
     pub(crate) usage: ClusterUsage,
@@ -108,6 +109,7 @@ impl Default for Gossip {
             disk_holds: Announced::new(Wire::DiskHolds, OnPeerDown::Forget),
             // A drained node must get no group between a reconnect and its next announcement.
             is_drained: Announced::new(maintenance, OnPeerDown::Keep),
+            paging_rate: Announced::new(Wire::PagingRate, OnPeerDown::Forget),
             runs_links: Announced::new(Wire::RunsLinks, OnPeerDown::Forget),
             shared_settings: Announced::new(Wire::SharedSettings, OnPeerDown::Forget),
             group_reports: Announced::new(Wire::Groups, OnPeerDown::Forget),
@@ -124,11 +126,12 @@ impl Default for Gossip {
 
 impl Gossip {
     /// Returns every announced value with its name.
-    fn announced(&self) -> [(&'static str, &dyn AnyAnnounced); 7] {
+    fn announced(&self) -> [(&'static str, &dyn AnyAnnounced); 8] {
         [
             ("alarms", &self.alarms),
             ("disk holds", &self.disk_holds),
             ("maintenance mode", &self.is_drained),
+            ("paging rate", &self.paging_rate),
             ("runs links", &self.runs_links),
             ("shared settings", &self.shared_settings),
             ("replica groups", &self.group_reports),
@@ -144,9 +147,21 @@ impl Gossip {
         self.announce_alarms(host);
         let disk = host.engine().context.flow.disk.status();
         self.disk_holds.set(host, &disk.holds);
+        self.share_paging_rates(host);
         self.latency.tick(host);
         self.compare_clocks(host);
         self.usage.tick(host);
+    }
+
+    /// Slows the publishers of all nodes while one pages out, because its alarm would stop them all.
+    fn share_paging_rates(&self, host: &impl Host) {
+        let backlog = &host.engine().context.write_backlog;
+        self.paging_rate.refresh(host, || {
+            backlog
+                .paging_rate()
+                .map(|rate| (rate as u64).next_power_of_two())
+        });
+        backlog.set_remote_paging_rate(self.paging_rate.peers().values().flatten().copied().min());
     }
 
     /// Judges this node's clock, and asks for the other clocks at once if deliveries may wait for them.
@@ -169,6 +184,10 @@ impl Gossip {
                 engine.context.flow.disk.set_remote(from.0, holds);
             }
             Wire::Maintenance { is_drained } => self.is_drained.receive(from, is_drained),
+            Wire::PagingRate(rate) => {
+                self.paging_rate.receive(from, rate);
+                self.share_paging_rates(host);
+            }
             Wire::RunsLinks(runs_links) => self.runs_links.receive(from, runs_links),
             Wire::SharedSettings(values) => self.shared_settings.receive(from, values),
             Wire::Groups(report) => {

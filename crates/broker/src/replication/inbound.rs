@@ -289,6 +289,7 @@ impl Replication {
             | Wire::DiskHolds(_)
             | Wire::Maintenance { .. }
             | Wire::RunsLinks(_)
+            | Wire::PagingRate(_)
             | Wire::SharedSettings(_)
             | Wire::Groups(_)
             | Wire::TenantUsage(_)

@@ -530,6 +530,8 @@ pub(super) enum Wire {
     CreditUsed {
         consumer: u64,
     },
+    /// The bytes per second that publishers must keep to while the sender pages out.
+    PagingRate(Option<u64>),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

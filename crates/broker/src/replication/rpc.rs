@@ -266,6 +266,7 @@ impl Replication {
             Wire::LeaseRequest { .. } | Wire::LeaseGrant { .. } => {
                 self.links.urgent_message(to, &bytes)
             }
+            Wire::PagingRate(_) if !self.links.supports(to, Capability::Sessions) => false,
             _ => self.links.message(to, &bytes),
         })
     }

@@ -36,8 +36,9 @@ pub(crate) struct WriteBacklog {
     /// shrink again.
     is_journal_over_cap: AtomicBool,
     headroom: Arc<JournalHeadroom>,
-    /// 0 stands for no limit.
+    /// The rate of this node, and the lowest of the others. 0 stands for no limit.
     paging_rate: AtomicUsize,
+    remote_paging_rate: AtomicUsize,
     /// Has a clone for each connection that pauses for the throttle.
     pub(crate) throttled: Arc<()>,
     drained: Notify,
@@ -63,6 +64,7 @@ impl WriteBacklog {
             is_journal_over_cap: AtomicBool::new(false),
             headroom,
             paging_rate: AtomicUsize::new(0),
+            remote_paging_rate: AtomicUsize::new(0),
             throttled: Arc::default(),
             drained: Notify::new(),
             large_bodies: tokio::sync::Mutex::default(),
@@ -112,10 +114,15 @@ impl WriteBacklog {
                         headroom_bytes,
                     )
                 });
-        let rate = of_journal
-            .into_iter()
-            .chain(self.paging_rate())
-            .reduce(f64::min)?;
+        let (own, remote) = (
+            self.paging_rate(),
+            self.remote_paging_rate.load(Ordering::Relaxed),
+        );
+        if of_journal.is_none() && own.is_none() && remote == 0 {
+            return None;
+        }
+        let rates = [of_journal, own, (remote > 0).then_some(remote as f64)];
+        let rate = rates.into_iter().flatten().reduce(f64::min)?;
         Some(rate / (Arc::strong_count(&self.throttled) - 1).max(1) as f64)
     }
 
@@ -129,6 +136,11 @@ impl WriteBacklog {
     pub(crate) fn set_paging_rate(&self, rate: Option<f64>) {
         self.paging_rate
             .store(rate.unwrap_or(0.0) as usize, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_remote_paging_rate(&self, rate: Option<u64>) {
+        self.remote_paging_rate
+            .store(rate.unwrap_or(0) as usize, Ordering::Relaxed);
     }
 
     /// Returns the time in which windows and debts count.
