@@ -55,6 +55,7 @@ pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
         | Act::Annotate
         | Act::Throttle
         | Act::Forward
+        | Act::CommitNextStep
         | Act::Cancel
         | Act::Close => Role::Consumer(queue),
         _ => Role::Purger(queue),
@@ -138,11 +139,18 @@ async fn perform(
                 replies::announce_address(connection, workload).await?;
             }
         }
-        Act::Settle(step) => {
+        Act::Settle(_) | Act::CommitNextStep => {
             let oldest = connection
                 .received(|own| (!own.deliveries.is_empty()).then(|| own.deliveries.remove(0)));
-            if let Some((tag, message)) = oldest {
-                consumer::send_settlement(connection, tag, message, step).await?;
+            match (oldest, act) {
+                (Some((tag, message)), Act::Settle(step)) => {
+                    consumer::send_settlement(connection, tag, message, *step).await?;
+                }
+                (Some((tag, job)), _) => {
+                    connection.tx_select().await?;
+                    worker::commit_next_step(connection, workload, tag, job).await?;
+                }
+                (None, _) => {}
             }
         }
         Act::Annotate => annotate(connection).await?,
@@ -175,6 +183,9 @@ async fn perform(
                 .members_of(QueueId(connection.resolve(queue).id))
                 .await;
             broker.query_peers(Default::default()).await;
+            broker
+                .current_queue_counts(&[QueueId(connection.resolve(queue).id)])
+                .await;
         }
         Act::Transfer => {
             history::record(Event::TransferRequested(GROUP));

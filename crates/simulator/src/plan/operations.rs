@@ -34,6 +34,8 @@ pub(crate) enum Act {
     Throttle,
     /// Publishes on the consumer's connection, as a worker does.
     Forward,
+    /// Acks the consumer's oldest delivery and publishes its next step, in one transaction.
+    CommitNextStep,
     Cancel,
     /// Closes the consumer's connection.
     Close,
@@ -133,6 +135,9 @@ fn messages() -> Vec<Operation> {
         publish("publish-stream", Queue::Stream),
         publish("publish-blocked", Queue::Capacity).blocking(),
         publish("commit", Queue::Transactions),
+        Operation::new("commit-next-step", Queue::Deduplicated, Act::CommitNextStep)
+            .filled()
+            .consumed(),
         deliver("deliver", Queue::Work),
         Operation::new("deliver-with-credit", Queue::Work, Act::Consume)
             .after(LEADER, Act::PublishLarge),
