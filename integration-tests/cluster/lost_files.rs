@@ -132,7 +132,16 @@ fn restart_with(damage: &[(u64, File, Damage)], is_killed: bool) -> TestCluster 
     if is_killed {
         nodes.iter().for_each(|node| cluster.kill(*node));
     } else {
-        cluster.terminate_nodes(&nodes);
+        // A stop appends log entries: the end of the node's epoch, and changes of leader. The nodes
+        // that keep their journals stop last, or the damage could destroy every copy of those.
+        let mut running = nodes.clone();
+        for (node, file, _) in damage {
+            if matches!(file, Message(number) if *number >= STORED) {
+                cluster.terminate_nodes(&[*node]);
+                running.retain(|other| other != node);
+            }
+        }
+        cluster.terminate_nodes(&running);
     }
     damage.iter().for_each(|own| inflict(&cluster, *own));
     cluster.restart(&nodes);
