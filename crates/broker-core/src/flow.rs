@@ -60,7 +60,6 @@ mod delivery_window;
 mod disk_limit;
 mod disk_weight;
 mod in_flight;
-mod key_share;
 mod log_messages;
 mod meter;
 mod paging;
@@ -81,7 +80,6 @@ pub use delivery_window::{DeliveryWindow, delivery_window_bytes};
 pub use disk_limit::{DiskDecision, DiskLimit, DiskPass, WorkerAllowance};
 pub use disk_weight::{DiskWeight, message_weight};
 pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};
-pub use key_share::remembered_keys_max;
 pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,
     SendDelayedLine, UnderfullLine,

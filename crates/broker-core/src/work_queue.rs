@@ -6,9 +6,11 @@
 //! `queue` sees times and hashes, but never bytes.
 
 mod attributes;
+mod key_share;
 mod settings;
 
 pub use attributes::{DELIVERY_TIME_HEADER, KeyHash, WorkAttributes, delivery_time};
+pub use key_share::remembered_keys_max;
 pub use settings::{
     DEDUPLICATION_HEADER_DEFAULT, DEDUPLICATION_MAX_KEYS_DEFAULT, DEDUPLICATION_WINDOW_MAX_MS,
     DeduplicationKeep, DeduplicationSettings, DeliveryRate, GroupSettings, KeySource,

@@ -10,6 +10,7 @@ mod cluster_tests;
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_core::flow::ClientFlow;
@@ -519,6 +520,11 @@ impl Broker {
         let broker = self.clone();
         let stopping = tokio::task::spawn_blocking(move || {
             broker.preloader.stop();
+            broker
+                .node
+                .context()
+                .is_stopping
+                .store(true, Ordering::Release);
             for queue in broker.node.context().all_queues() {
                 queue.clear_watermark(broker.node.context());
             }

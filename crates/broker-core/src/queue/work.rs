@@ -27,9 +27,9 @@ use super::token_bucket::TokenBucket;
 use super::uncommitted_acks::UncommittedAcks;
 use super::work_notes::WorkNote;
 use super::work_records::{SavedRecords, WorkRecord};
-use crate::flow::remembered_keys_max;
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Stopwatch, Timestamp};
+use crate::work_queue::remembered_keys_max;
 use crate::work_queue::{KeyHash, WorkSettings};
 
 /// An idle queue frees the keys whose windows have ended this much later, and so many at once.

@@ -2,7 +2,7 @@
 //! vhost. Every replica does this by its own node's limits.
 
 use broker_core::VhostName;
-use broker_core::flow::remembered_keys_max;
+use broker_core::work_queue::remembered_keys_max;
 use rustc_hash::FxHashMap;
 
 use super::Engine;

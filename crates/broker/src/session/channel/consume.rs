@@ -147,7 +147,7 @@ impl Channel {
         }
         let queue = self.live_queue(&record)?;
         self.depend_on(&queue);
-        self.await_log(&queue, self.prefetch.count()).await;
+        self.await_log(&queue, self.prefetch.count()).await?;
         let id = ConsumerId(self.node.engine.next_id());
         let mut paused = Pause::WINDOW;
         if !self.flowing {
@@ -246,7 +246,11 @@ impl Channel {
     /// Waits until the log has what must precede the queue's next deliveries. For example, a durable
     /// queue must log that it has deliveries before it makes the first one. The client will take
     /// up to `prefetch` messages, where 0 means no limit.
-    pub(super) async fn await_log(&mut self, queue: &Arc<Queue>, prefetch: u16) {
+    pub(super) async fn await_log(
+        &mut self,
+        queue: &Arc<Queue>,
+        prefetch: u16,
+    ) -> Result<(), Refusal> {
         let awaited = self.node.engine.with_queue(queue, |deferred| {
             queue.prepare_deliveries(self.node.context(), prefetch, deferred)
         });
@@ -258,6 +262,11 @@ impl Channel {
             );
             self.flush_and_wait().await;
         }
+        // On a slow disk, the wait can outlast the drain. No watermark would cover a delivery then.
+        if self.node.context().is_stopping.load(Ordering::Acquire) {
+            return Err(Refusal::Shutdown);
+        }
+        Ok(())
     }
 
     /// Starts the channel's direct reply consumer.

@@ -108,7 +108,7 @@ impl Channel {
         let is_unprepared = cannot_serve(self);
         // Skip this for an empty replicated queue, or polling clients would keep the log busy.
         if !queue.driver.is_replicated() || queue.counts().ready > 0 {
-            self.await_log(&queue, 1).await;
+            self.await_log(&queue, 1).await?;
         }
         // Released on return. By then the message is counted as unacked, or there is none.
         let _place = self.node.engine.reserve_quota(&self.state, no_ack)?;
@@ -122,7 +122,7 @@ impl Channel {
             }
             // This node has just become the leader, or is no longer fenced.
             if queue.counts().ready > 0 {
-                self.await_log(&queue, 1).await;
+                self.await_log(&queue, 1).await?;
             }
         }
         queue.touch();
@@ -147,7 +147,7 @@ impl Channel {
                 break got;
             }
             waits += 1;
-            self.await_log(&queue, 1).await;
+            self.await_log(&queue, 1).await?;
         };
         let got = got.map_err(|queue_error| queue_refusal(queue_error, &queue))?;
         self.watch_get(&record, got.is_none());
