@@ -1,4 +1,4 @@
-//! No-wait: methods that take effect without an answer. Errors are told all the same.
+//! No-wait: methods that take effect without a reply. Errors are still reported.
 
 use integration_tests::request::{
     basic_cancel, basic_consume, exchange_bind, exchange_declare, exchange_delete, exchange_unbind,
@@ -9,52 +9,52 @@ use integration_tests::{
     Channel, ConsumerSpec, ExchangeSpec, Method, Publication, QueueSpec, Table, conformance,
 };
 
-/// The method with its no-wait flag, the last bit that it has.
-fn silent(mut method: Method) -> Method {
+/// Sets the method's no-wait flag, which is its last bit argument.
+fn with_no_wait(mut method: Method) -> Method {
     let is_bit = |argument: &&mut Argument| matches!(argument, Argument::Bit(_));
     let flag = method.arguments.iter_mut().rev().find(is_bit);
     *flag.expect("The method has a no-wait flag.") = Argument::Bit(true);
     method
 }
 
-fn send_silently(channel: &Channel, method: Method) {
-    channel.send(&silent(method));
+fn send_no_wait(channel: &Channel, method: Method) {
+    channel.send(&with_no_wait(method));
 }
 
 // amqp: no-wait of every method that has it
 #[test]
-fn everything_takes_effect_without_an_answer() {
+fn no_wait_methods_take_effect_without_a_reply() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let (queue, exchange) = (ctx.queue("silent"), ctx.exchange("silent"));
         let source = ctx.exchange("source");
-        send_silently(&channel, queue_declare(&QueueSpec::durable(&queue)));
+        send_no_wait(&channel, queue_declare(&QueueSpec::durable(&queue)));
         for name in [&exchange, &source] {
             let spec = ExchangeSpec::durable(name, "fanout");
-            send_silently(&channel, exchange_declare(&spec));
+            send_no_wait(&channel, exchange_declare(&spec));
         }
-        send_silently(&channel, exchange_bind(&exchange, &source, ""));
-        send_silently(
+        send_no_wait(&channel, exchange_bind(&exchange, &source, ""));
+        send_no_wait(
             &channel,
             queue_bind(&queue, &exchange, "", &Table::default()),
         );
         channel.publish(&Publication::new(&source, "", "purged"));
-        send_silently(&channel, queue_purge(&queue));
-        send_silently(
+        send_no_wait(&channel, queue_purge(&queue));
+        send_no_wait(
             &channel,
             basic_consume(&ConsumerSpec::of(&queue).tag("t").no_ack()),
         );
         channel.publish(&Publication::new(&source, "", "delivered"));
         // Had anything been answered, it would have come before the delivery.
         assert_eq!(channel.expect_delivery().text(), "delivered");
-        send_silently(&channel, exchange_unbind(&exchange, &source, ""));
+        send_no_wait(&channel, exchange_unbind(&exchange, &source, ""));
         channel.publish(&Publication::new(&source, "", "lost"));
-        send_silently(&channel, basic_cancel("t"));
+        send_no_wait(&channel, basic_cancel("t"));
         channel.expect_consumers(&queue, 0);
         channel.publish(&Publication::new(&exchange, "", "kept"));
         channel.expect_ready(&queue, 1);
-        send_silently(&channel, queue_delete(&queue));
-        send_silently(&channel, exchange_delete(&exchange));
+        send_no_wait(&channel, queue_delete(&queue));
+        send_no_wait(&channel, exchange_delete(&exchange));
         channel.connection().expect_quiet();
         let queue = channel.refused(&queue_declare(&QueueSpec::passive(&queue)));
         assert_eq!(queue.code, 404);
@@ -64,9 +64,9 @@ fn everything_takes_effect_without_an_answer() {
     });
 }
 
-// amqp: an error is told even without waiting.
+// amqp: errors are reported despite no-wait.
 #[test]
-fn errors_are_reported_without_waiting() {
+fn errors_are_reported_despite_no_wait() {
     conformance(|ctx| {
         let missing = ctx.name("missing");
         let bogus = ExchangeSpec::durable(&missing, "bogus");
@@ -84,7 +84,7 @@ fn errors_are_reported_without_waiting() {
         for (method, code) in cases {
             let channel = ctx.channel();
             let name = method.name;
-            send_silently(&channel, method);
+            send_no_wait(&channel, method);
             assert_eq!(channel.expect_close().code, code, "{name}");
         }
     });

@@ -1,4 +1,4 @@
-//! What an operator decides by the HTTP API and a client feels: permissions and policies.
+//! The effects on AMQP clients of permissions and policies that are set through the HTTP API.
 
 use integration_tests::http::Http;
 use integration_tests::request::{
@@ -30,10 +30,11 @@ fn with_user(
     });
 }
 
-fn refusal(what: &str, of: &str, user: &str, fault: &str) -> Close {
-    let text =
-        format!("ACCESS_REFUSED - {what} access to {of} in vhost '/' refused for user '{user}'");
-    Close::channel(403, text, fault)
+fn refusal(permission: &str, of: &str, user: &str, method: &str) -> Close {
+    let text = format!(
+        "ACCESS_REFUSED - {permission} access to {of} in vhost '/' refused for user '{user}'"
+    );
+    Close::channel(403, text, method)
 }
 
 // rabbitmq: configure
@@ -125,10 +126,10 @@ fn binding_needs_write_on_the_queue_and_read_on_the_exchange() {
     );
 }
 
-// rabbitmq: rights are looked at before existence.
+// rabbitmq: permissions are checked before existence.
 #[test]
-fn what_is_missing_is_refused_like_what_is_forbidden() {
-    let test = "what_is_missing_is_refused_like_what_is_forbidden";
+fn a_missing_queue_without_permission_is_403_not_404() {
+    let test = "a_missing_queue_without_permission_is_403_not_404";
     with_user(test, ["", "", "^mine"], |ctx, _, channel| {
         assert_eq!(
             channel()
@@ -139,10 +140,10 @@ fn what_is_missing_is_refused_like_what_is_forbidden() {
     });
 }
 
-// rabbitmq: where dead letters and unrouted messages go is looked at when something is made.
+// rabbitmq: access to the dead-letter or alternate exchange is checked only on creation.
 #[test]
-fn declaring_what_is_there_needs_configure_only() {
-    let test = "declaring_what_is_there_needs_configure_only";
+fn redeclaring_needs_only_configure() {
+    let test = "redeclaring_needs_only_configure";
     with_user(test, ["^mine", "", ""], |ctx, _, channel| {
         let queue =
             QueueSpec::durable(&ctx.queue("mine")).argument("x-dead-letter-exchange", "amq.fanout");
@@ -157,11 +158,11 @@ fn declaring_what_is_there_needs_configure_only() {
     });
 }
 
-// rabbitmq: a policy limits a queue that is there already, and the limit goes with it.
+// rabbitmq: a policy limits an existing queue until the policy is deleted.
 #[test]
-fn a_policy_limits_a_queue_as_long_as_it_is_there() {
+fn a_policy_limits_a_queue_until_it_is_removed() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("a_policy_limits_a_queue_as_long_as_it_is_there") else {
+        let Some(http) = ctx.http("a_policy_limits_a_queue_until_it_is_removed") else {
             return;
         };
         for kind in ["classic", "quorum"] {
@@ -178,11 +179,11 @@ fn a_policy_limits_a_queue_as_long_as_it_is_there() {
     });
 }
 
-// rabbitmq: of a policy and an argument the smaller limit counts.
+// rabbitmq: if a policy and an argument both set a limit, the smaller wins.
 #[test]
-fn the_smaller_of_policy_and_argument_counts() {
+fn the_smaller_of_policy_and_argument_wins() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("the_smaller_of_policy_and_argument_counts") else {
+        let Some(http) = ctx.http("the_smaller_of_policy_and_argument_wins") else {
             return;
         };
         for (argument, policy) in [(1, 5), (5, 1)] {
@@ -206,7 +207,7 @@ fn update_secret() -> Method {
     Method::new("connection.update-secret", vec![secret, "renewed".into()])
 }
 
-// rabbitmq: update-secret looks at the consumers' rights anew.
+// rabbitmq: update-secret rechecks the permissions of consumers.
 #[test]
 fn a_consumer_without_read_is_cancelled_by_update_secret() {
     with_user(
@@ -232,7 +233,7 @@ fn a_consumer_without_read_is_cancelled_by_update_secret() {
     );
 }
 
-/// Makes a policy in `/` for this queue, under a name and with a priority of its own.
+/// Creates a policy in `/` that matches only this queue.
 fn put_policy(http: Http, kind: &str, name: &str, queue: &str, priority: i32, definition: &Json) {
     let policy = json!({
         "pattern": format!("^{}$", queue.replace('.', "\\.")), "definition": definition,
@@ -241,11 +242,11 @@ fn put_policy(http: Http, kind: &str, name: &str, queue: &str, priority: i32, de
     http.put(&format!("/api/{kind}/%2F/{name}"), &policy);
 }
 
-// rabbitmq: one policy, the whole of it, by priority
+// rabbitmq: only the policy with the highest priority applies; policies are not merged.
 #[test]
-fn of_two_policies_the_one_of_higher_priority_counts_whole() {
+fn only_the_policy_with_the_highest_priority_applies() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("of_two_policies_the_one_of_higher_priority_counts_whole") else {
+        let Some(http) = ctx.http("only_the_policy_with_the_highest_priority_applies") else {
             return;
         };
         let channel = ctx.channel();
@@ -269,7 +270,7 @@ fn of_two_policies_the_one_of_higher_priority_counts_whole() {
         assert_eq!(channel.ready(&queue), 1);
         http.delete(&format!("/api/policies/%2F/{high}"));
         let more = Publication::to_queue(&queue, "more");
-        expect_soon("taken by the full queue", &false, || {
+        expect_soon("accepted by the full queue", &false, || {
             channel.publish_confirmed(&more)
         });
         assert_eq!(channel.ready(&queue), 3);
@@ -279,9 +280,9 @@ fn of_two_policies_the_one_of_higher_priority_counts_whole() {
 
 // rabbitmq: operator policies
 #[test]
-fn of_a_policy_and_an_operators_the_smaller_limit_counts() {
+fn the_smaller_limit_of_policy_and_operator_policy_wins() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("of_a_policy_and_an_operators_the_smaller_limit_counts") else {
+        let Some(http) = ctx.http("the_smaller_limit_of_policy_and_operator_policy_wins") else {
             return;
         };
         for (policy, operators) in [(1, 5), (5, 1)] {
@@ -309,9 +310,9 @@ fn of_a_policy_and_an_operators_the_smaller_limit_counts() {
     });
 }
 
-// rabbitmq: a passive declare asks for any of the three.
+// rabbitmq: a passive declare needs any one of configure, write and read.
 #[test]
-fn a_passive_declare_needs_any_right() {
+fn a_passive_declare_needs_any_permission() {
     for rights in [
         ["", "", ""],
         ["seen", "", ""],
@@ -319,7 +320,7 @@ fn a_passive_declare_needs_any_right() {
         ["", "", "seen"],
     ] {
         with_user(
-            "a_passive_declare_needs_any_right",
+            "a_passive_declare_needs_any_permission",
             rights,
             |ctx, _, channel| {
                 let queue = ctx.queue("seen");

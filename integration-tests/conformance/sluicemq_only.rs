@@ -1,4 +1,4 @@
-//! What only this broker has: its own defaults, and the list of wanted differences itself.
+//! Behaviour specific to SluiceMQ: its defaults, and the list of intended differences.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, QueueSpec, Value, expect_soon, own_broker,
 };
 
-/// A broker with nothing set, shared by the tests of this file.
+/// A broker with default settings, shared by the tests of this file.
 fn broker() -> MutexGuard<'static, BrokerProcess> {
     static BROKER: OnceLock<Mutex<BrokerProcess>> = OnceLock::new();
     let broker = BROKER.get_or_init(|| Mutex::new(BrokerProcess::start()));
@@ -41,7 +41,7 @@ fn every_listed_difference_names_a_test_of_this_suite() {
         let texts: String = files.iter().flat_map(fs::read_to_string).collect();
         assert!(
             texts.contains(&format!("fn {test}(")),
-            "{} is not there",
+            "{} does not exist",
             difference.test
         );
         assert!(
@@ -52,9 +52,9 @@ fn every_listed_difference_names_a_test_of_this_suite() {
     }
 }
 
-// Our own default: every return counts towards the delivery limit.
+// Our own default: every requeue counts towards the delivery limit.
 #[test]
-fn by_default_every_return_counts_towards_the_delivery_limit() {
+fn by_default_every_requeue_counts_towards_the_delivery_limit() {
     own_broker(|| {
         let channel = broker().channel();
         quorum(&channel, "returns", "x-delivery-limit", 2);
@@ -135,9 +135,9 @@ fn by_default_a_late_ack_closes_the_channel_with_406() {
     });
 }
 
-// The product's own name, unless it is told to use another one.
+// The broker reports its own product name unless `node.product` is set.
 #[test]
-fn the_product_is_sluicemq_and_speaks_the_level_of_rabbitmq_4_3() {
+fn the_product_is_sluicemq_and_the_version_is_rabbitmq_4_3() {
     own_broker(|| {
         let properties = broker().connect().server_properties();
         let text = |key| properties.get(key).and_then(Value::as_text);
@@ -160,9 +160,9 @@ fn the_product_name_can_be_set() {
     });
 }
 
-/// RabbitMQ's classic queues do so nearly always.
+/// In RabbitMQ's classic queues this holds nearly always.
 #[test]
-fn a_rejected_message_is_where_it_went_when_the_next_question_is_answered() {
+fn a_rejected_message_is_dead_lettered_before_the_next_reply() {
     let broker = broker();
     let channel = broker.channel();
     channel.declare(&QueueSpec::durable("own.dead"));
@@ -178,7 +178,7 @@ fn a_rejected_message_is_where_it_went_when_the_next_question_is_answered() {
 
 // A key has one byte for its length, in AMQP and in a stored message.
 #[test]
-fn a_dead_letter_routing_key_beyond_255_bytes_is_cut() {
+fn a_dead_letter_routing_key_beyond_255_bytes_is_truncated() {
     own_broker(|| {
         let channel = broker().channel();
         channel.declare(&QueueSpec::durable("own.cut"));

@@ -5,8 +5,8 @@ use integration_tests::{Close, ConsumerSpec, Method, conformance};
 
 use super::{BOTH, filled};
 
-/// The close that answers a tag that nobody knows.
-fn unknown(method: &Method, tag: u64) -> Close {
+/// The channel.close expected for an unknown delivery tag.
+fn unknown_tag_close(method: &Method, tag: u64) -> Close {
     let text = format!("PRECONDITION_FAILED - unknown delivery tag {tag}");
     Close::channel(406, text, method.name)
 }
@@ -22,7 +22,7 @@ fn an_unknown_tag_closes_the_channel_with_406() {
             basic_ack(5, true),
         ] {
             let close = ctx.channel().refused(&method);
-            assert_eq!(close, unknown(&method, 5));
+            assert_eq!(close, unknown_tag_close(&method, 5));
         }
     });
 }
@@ -38,14 +38,14 @@ fn a_tag_that_is_settled_closes_the_channel_with_406() {
             let again = basic_ack(delivery.tag, false);
             assert_eq!(
                 channel.refused(&again),
-                unknown(&again, delivery.tag),
+                unknown_tag_close(&again, delivery.tag),
                 "{kind}"
             );
         }
     });
 }
 
-// amqp 1.8.3.13: an ack takes the message out for good.
+// amqp 1.8.3.13: an ack removes the message permanently.
 #[test]
 fn an_acked_message_does_not_come_back() {
     conformance(|ctx| {
@@ -77,9 +77,9 @@ fn multiple_settles_up_to_the_tag() {
     });
 }
 
-// amqp 1.8.3.13: multiple passes over what is settled already.
+// amqp 1.8.3.13: multiple skips tags that are already settled.
 #[test]
-fn multiple_passes_over_settled_tags() {
+fn multiple_skips_settled_tags() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d"]);
@@ -103,7 +103,7 @@ fn tag_zero_with_multiple_settles_everything() {
             channel.consume(&ConsumerSpec::of(&queue));
             channel.expect_deliveries(3);
             channel.send(&basic_ack(0, true));
-            // With nothing left the same is still fine.
+            // Repeating it with nothing unacked is not an error.
             channel.send(&basic_ack(0, true));
             channel.sync();
             channel.close();
@@ -112,18 +112,18 @@ fn tag_zero_with_multiple_settles_everything() {
     });
 }
 
-// amqp 1.8.3.13: tag zero alone means nothing.
+// amqp 1.8.3.13: tag zero is valid only with multiple.
 #[test]
 fn tag_zero_without_multiple_closes_the_channel_with_406() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &["a"]);
         channel.get_soon(&queue);
         let ack = basic_ack(0, false);
-        assert_eq!(channel.refused(&ack), unknown(&ack, 0));
+        assert_eq!(channel.refused(&ack), unknown_tag_close(&ack, 0));
     });
 }
 
-// amqp 1.8.3: tags are the channel's own.
+// amqp 1.8.3: delivery tags are scoped to their channel.
 #[test]
 fn a_tag_of_another_channel_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -131,7 +131,7 @@ fn a_tag_of_another_channel_closes_the_channel_with_406() {
         let delivery = channel.get_soon(&queue);
         let ack = basic_ack(delivery.tag, false);
         let close = channel.connection().channel(2).refused(&ack);
-        assert_eq!(close, unknown(&ack, delivery.tag));
+        assert_eq!(close, unknown_tag_close(&ack, delivery.tag));
         channel.ack(&delivery);
         channel.sync();
     });
@@ -153,9 +153,9 @@ fn discarded_messages_are_gone() {
     });
 }
 
-// amqp 1.8.3.13: acks of one multiple may reach over queues.
+// amqp 1.8.3.13: one multiple ack may cover several queues.
 #[test]
-fn multiple_reaches_over_queues() {
+fn multiple_settles_messages_of_several_queues() {
     conformance(|ctx| {
         let (channel, classic) = filled(ctx, "classic", &["a"]);
         let (_, quorum) = filled(ctx, "quorum", &["b"]);
@@ -169,7 +169,7 @@ fn multiple_reaches_over_queues() {
     });
 }
 
-// rabbitmq: a channel that is closed for a bad tag gives its messages back.
+// rabbitmq: a channel that is closed for a bad tag requeues its messages.
 #[test]
 fn a_bad_tag_requeues_unacked_messages() {
     conformance(|ctx| {

@@ -30,9 +30,9 @@ fn cancel_ok_repeats_the_tag() {
     });
 }
 
-// amqp 1.8.3.5: cancelling nobody
+// amqp 1.8.3.5: an unknown consumer tag
 #[test]
-fn cancelling_an_unknown_tag_is_fine() {
+fn cancelling_an_unknown_tag_succeeds() {
     conformance(|ctx| {
         assert_eq!(
             ctx.channel().call(&basic_cancel("nobody")).text(0),
@@ -59,7 +59,7 @@ fn a_cancelled_consumers_messages_stay_unacked() {
     });
 }
 
-// amqp 1.8.3.5: the tag is free then.
+// amqp 1.8.3.5: cancelling frees the tag.
 #[test]
 fn a_tag_may_be_used_again_after_cancel() {
     conformance(|ctx| {
@@ -75,7 +75,7 @@ fn a_tag_may_be_used_again_after_cancel() {
 
 // amqp 1.8.3.5: no-wait has no answer.
 #[test]
-fn a_cancel_without_waiting_has_no_answer() {
+fn a_no_wait_cancel_gets_no_reply() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
@@ -86,9 +86,9 @@ fn a_cancel_without_waiting_has_no_answer() {
     });
 }
 
-// rabbitmq: what nobody holds goes to the other consumers.
+// rabbitmq: later messages go to the remaining consumers.
 #[test]
-fn other_consumers_go_on_after_a_cancel() {
+fn other_consumers_keep_receiving_after_a_cancel() {
     conformance(|ctx| {
         let (first, queue) = filled(ctx, "classic", &[]);
         let tag = first.consume(&ConsumerSpec::of(&queue));
@@ -100,9 +100,9 @@ fn other_consumers_go_on_after_a_cancel() {
     });
 }
 
-// amqp 1.8.3.5: messages may be on their way until cancel-ok, and none comes behind it.
+// amqp 1.8.3.5: deliveries may arrive until cancel-ok, but not after it.
 #[test]
-fn no_delivery_comes_behind_cancel_ok() {
+fn no_delivery_comes_after_cancel_ok() {
     conformance(|ctx| {
         for kind in BOTH {
             let (publisher, queue) = filled(ctx, kind, &[]);
@@ -126,7 +126,7 @@ fn no_delivery_comes_behind_cancel_ok() {
             let wanted: Vec<String> = (0..300).map(|n| n.to_string()).collect();
             assert_eq!(
                 texts, wanted,
-                "{kind}: delivered before the cancel, and left behind it"
+                "{kind}: messages delivered before the cancel, then those left in the queue"
             );
         }
     });

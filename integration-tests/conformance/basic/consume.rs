@@ -16,7 +16,13 @@ fn consume_ok_comes_before_the_first_delivery() {
             let deliveries = channel.expect_deliveries(2);
             let seen: Vec<_> = deliveries
                 .iter()
-                .map(|came| (came.consumer_tag.as_str(), came.tag, came.text()))
+                .map(|delivery| {
+                    (
+                        delivery.consumer_tag.as_str(),
+                        delivery.tag,
+                        delivery.text(),
+                    )
+                })
                 .collect();
             let wanted = [("mine", 1, "a".to_owned()), ("mine", 2, "b".to_owned())];
             assert_eq!(seen, wanted, "{kind}");
@@ -24,15 +30,15 @@ fn consume_ok_comes_before_the_first_delivery() {
     });
 }
 
-// amqp 1.8.3.3: the broker makes up tags.
+// amqp 1.8.3.3: the broker generates consumer tags.
 #[test]
 fn an_empty_tag_gets_one_from_the_broker() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         let tags = [0, 1].map(|_| channel.consume(&ConsumerSpec::of(&queue)));
         for tag in &tags {
-            let made_up = tag.strip_prefix("amq.ctag-").map(str::len);
-            assert_eq!(made_up, Some(22), "{tag}");
+            let suffix_length = tag.strip_prefix("amq.ctag-").map(str::len);
+            assert_eq!(suffix_length, Some(22), "{tag}");
         }
         assert_ne!(tags[0], tags[1]);
     });
@@ -92,7 +98,7 @@ fn an_exclusive_consumer_keeps_others_out() {
 
 // amqp 1.8.3.3: exclusive
 #[test]
-fn an_exclusive_consumer_is_refused_beside_others() {
+fn an_exclusive_consumer_is_refused_if_others_exist() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue));
@@ -102,7 +108,7 @@ fn an_exclusive_consumer_is_refused_beside_others() {
     });
 }
 
-// amqp 1.8.3.5: the end of an exclusive consumer lets others in.
+// amqp 1.8.3.5: cancelling an exclusive consumer ends its exclusive access.
 #[test]
 fn others_may_consume_when_the_exclusive_consumer_is_gone() {
     conformance(|ctx| {
@@ -113,9 +119,9 @@ fn others_may_consume_when_the_exclusive_consumer_is_gone() {
     });
 }
 
-// rabbitmq: no-local means nothing.
+// rabbitmq: no-local is ignored.
 #[test]
-fn no_local_means_nothing() {
+fn no_local_is_ignored() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).no_local());
@@ -126,7 +132,7 @@ fn no_local_means_nothing() {
 
 // amqp 1.8.3.3: no-ack settles with the delivery.
 #[test]
-fn a_consumer_without_acks_settles_with_the_delivery() {
+fn a_no_ack_consumer_settles_on_delivery() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b"]);
@@ -140,9 +146,9 @@ fn a_consumer_without_acks_settles_with_the_delivery() {
     });
 }
 
-// amqp 4.7: messages are handed round.
+// amqp 4.7: messages are distributed round-robin.
 #[test]
-fn consumers_take_turns() {
+fn consumers_get_messages_round_robin() {
     conformance(|ctx| {
         for kind in BOTH {
             let (publisher, queue) = filled(ctx, kind, &[]);
@@ -180,9 +186,9 @@ fn the_consumer_of_higher_priority_gets_messages_first() {
     });
 }
 
-// rabbitmq: text
+// rabbitmq: reply text
 #[test]
-fn a_consumer_priority_that_is_no_number_closes_the_channel_with_406() {
+fn a_consumer_priority_that_is_not_a_number_closes_the_channel_with_406() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         let spec = ConsumerSpec::of(&queue).argument("x-priority", "high");
@@ -206,7 +212,7 @@ fn a_channel_may_consume_from_several_queues() {
         let mut seen: Vec<_> = channel
             .expect_deliveries(2)
             .into_iter()
-            .map(|came| (came.consumer_tag.clone(), came.text()))
+            .map(|delivery| (delivery.consumer_tag.clone(), delivery.text()))
             .collect();
         seen.sort();
         let wanted = [("one", "1"), ("two", "2")].map(|(tag, text)| (tag.into(), text.into()));
@@ -228,7 +234,7 @@ fn a_consumer_gets_what_is_published_later() {
     });
 }
 
-// rabbitmq: unlimited prefetch hands out everything.
+// rabbitmq: with unlimited prefetch, all messages are delivered.
 #[test]
 fn without_prefetch_a_consumer_gets_everything() {
     conformance(|ctx| {
@@ -242,7 +248,7 @@ fn without_prefetch_a_consumer_gets_everything() {
     });
 }
 
-// amqp 1.8.3.3: an empty queue name means the last one.
+// amqp 1.8.3.3: an empty queue name means the last declared queue.
 #[test]
 fn an_empty_queue_name_consumes_from_the_last_queue() {
     conformance(|ctx| {
@@ -255,9 +261,9 @@ fn an_empty_queue_name_consumes_from_the_last_queue() {
     });
 }
 
-// rabbitmq: get works beside consumers.
+// rabbitmq: basic.get works on a queue that has consumers.
 #[test]
-fn get_finds_nothing_where_a_consumer_took_all() {
+fn get_is_empty_when_a_consumer_holds_all_messages() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &["a"]);
         channel.consume(&ConsumerSpec::of(&queue));

@@ -30,19 +30,19 @@ fn get_from_a_missing_queue_closes_the_channel_with_404() {
     });
 }
 
-// amqp 1.8.3.10: message-count is what is left behind the message.
+// amqp 1.8.3.10: message-count is the number of ready messages that remain.
 #[test]
-fn get_reports_how_many_messages_are_ready_behind() {
+fn get_reports_how_many_ready_messages_remain() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["one", "two", "three"]);
-            let behind = |_| {
+            let remaining = |_| {
                 channel
                     .get(&queue)
                     .and_then(|delivery| delivery.ready_behind)
             };
-            let behind: Vec<_> = (0..3).map(behind).collect();
-            assert_eq!(behind, [Some(2), Some(1), Some(0)], "{kind}");
+            let remaining: Vec<_> = (0..3).map(remaining).collect();
+            assert_eq!(remaining, [Some(2), Some(1), Some(0)], "{kind}");
         }
     });
 }
@@ -62,7 +62,7 @@ fn messages_come_in_the_order_of_their_arrival() {
 
 // amqp 1.8.3.10: with no-ack the message is settled at once.
 #[test]
-fn get_without_ack_settles_at_once() {
+fn a_no_ack_get_settles_at_once() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a"]);
@@ -77,7 +77,7 @@ fn get_without_ack_settles_at_once() {
 
 // rabbitmq: delivery tags of get and deliver are one sequence.
 #[test]
-fn get_and_deliver_count_tags_together() {
+fn get_and_deliver_share_one_tag_sequence() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &["a", "b", "c"]);
         assert_eq!(channel.get_soon(&queue).tag, 1);
@@ -86,16 +86,16 @@ fn get_and_deliver_count_tags_together() {
             channel
                 .expect_deliveries(2)
                 .iter()
-                .map(|came| came.tag)
+                .map(|delivery| delivery.tag)
                 .max(),
             Some(3)
         );
     });
 }
 
-// amqp 1.8.3.10: a first delivery is none again.
+// amqp 1.8.3.10: a first delivery does not have the redelivered flag.
 #[test]
-fn a_message_that_was_never_out_is_not_redelivered() {
+fn a_first_delivery_is_not_marked_redelivered() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a"]);
@@ -104,9 +104,9 @@ fn a_message_that_was_never_out_is_not_redelivered() {
     });
 }
 
-// amqp 1.8.3.10: a queue without messages answers even while others hold some.
+// amqp 1.8.3.10: a queue with only unacked messages replies with get-empty.
 #[test]
-fn unacked_messages_are_not_got_again() {
+fn get_does_not_return_unacked_messages() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a"]);
@@ -121,9 +121,9 @@ fn unacked_messages_are_not_got_again() {
     });
 }
 
-// rabbitmq: what has expired leaves as soon as nothing is before it.
+// rabbitmq: an expired message is removed as soon as it reaches the head of the queue.
 #[test]
-fn expired_messages_are_not_counted_behind_what_was_got() {
+fn the_message_count_of_get_omits_an_expired_head() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let (queue, clock) = (ctx.queue("counted"), ctx.queue("clock"));

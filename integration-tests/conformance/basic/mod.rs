@@ -14,10 +14,10 @@ mod routing_keys;
 
 use integration_tests::{Channel, QueueSpec, TestContext};
 
-/// The two types that keep messages; most rules hold for both.
+/// Most rules hold for both of these queue types.
 const BOTH: [&str; 2] = ["classic", "quorum"];
 
-/// A durable queue of type `kind` that holds `texts`, and a channel to use it by.
+/// Declares a durable queue of type `kind` that holds `texts`. Returns a channel and the name.
 fn filled(ctx: &TestContext, kind: &str, texts: &[&str]) -> (Channel, String) {
     let channel = ctx.channel();
     let queue = ctx.queue(kind);

@@ -1,4 +1,4 @@
-//! Publishes and acks that come in one write count as if each had come alone.
+//! Publishes and acks sent in one socket write behave as if each had been sent separately.
 
 use integration_tests::request::basic_ack;
 use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, Value, conformance};
@@ -14,24 +14,24 @@ fn small_large_and_unroutable_publishes_keep_their_order_and_their_numbers() {
         channel.confirm_select();
         let large = "c".repeat(10_000);
         let texts = ["a", "b", &large, "d", "e", "f"];
-        let mut row = Vec::from(texts.map(|text| Publication::to_queue(&queue, text)));
-        row.insert(5, Publication::to_queue(&ctx.queue("missing"), "lost"));
-        channel.publish_at_once(&row);
-        let refused = channel.outcomes().into_iter().filter(|(_, taken)| !taken);
+        let mut batch = Vec::from(texts.map(|text| Publication::to_queue(&queue, text)));
+        batch.insert(5, Publication::to_queue(&ctx.queue("missing"), "lost"));
+        channel.publish_at_once(&batch);
+        let refused = channel.outcomes().into_iter().filter(|(_, acked)| !acked);
         assert_eq!(refused.collect::<Vec<_>>(), [(5, false), (7, false)]);
         assert_eq!(channel.take_all(&queue), texts[..4]);
     });
 }
 
 #[test]
-fn each_publish_is_judged_by_its_own_properties() {
+fn each_publish_is_handled_by_its_own_properties() {
     conformance(|ctx| {
         let (channel, queue, copies) = (ctx.channel(), ctx.queue("ranked"), ctx.queue("copies"));
         channel.declare(&QueueSpec::durable(&queue).argument("x-max-priority", 5));
         channel.declare(&QueueSpec::durable(&copies));
         channel.confirm_select();
         let plain = || Properties::persistent().header("kind", "plain");
-        let row = [
+        let batch = [
             ("first", plain()),
             (
                 "copied",
@@ -41,8 +41,9 @@ fn each_publish_is_judged_by_its_own_properties() {
             ("urgent", plain().priority(5)),
             ("last", plain()),
         ];
-        channel
-            .publish_at_once(&row.map(|(text, own)| Publication::to_queue(&queue, text).with(own)));
+        channel.publish_at_once(
+            &batch.map(|(text, own)| Publication::to_queue(&queue, text).with(own)),
+        );
         channel.outcomes();
         assert_eq!(
             channel.take_all(&queue),
@@ -53,7 +54,7 @@ fn each_publish_is_judged_by_its_own_properties() {
 }
 
 #[test]
-fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
+fn each_publish_of_a_long_batch_keeps_its_body_and_properties() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &[]);
@@ -63,9 +64,10 @@ fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
                 0..3 => Properties::persistent().header("mark", "usual"),
                 _ => Properties::persistent().header("mark", "m".repeat(n / 2 % 40).as_str()),
             };
-            let row = (0..300).map(|n| Publication::to_queue(&queue, text(n)).with(properties(n)));
-            channel.publish_at_once(&Vec::from_iter(row));
-            assert!(channel.outcomes().iter().all(|(_, taken)| *taken));
+            let batch =
+                (0..300).map(|n| Publication::to_queue(&queue, text(n)).with(properties(n)));
+            channel.publish_at_once(&Vec::from_iter(batch));
+            assert!(channel.outcomes().iter().all(|(_, acked)| *acked));
             channel.consume(&ConsumerSpec::of(&queue));
             for (n, delivery) in channel.expect_deliveries(300).iter().enumerate() {
                 assert_eq!(delivery.text(), text(n));
@@ -76,12 +78,12 @@ fn each_publish_keeps_its_own_body_and_properties_however_long_the_row_is() {
 }
 
 #[test]
-fn publishes_before_an_invalid_one_count_once_and_those_behind_it_not_at_all() {
+fn only_publishes_before_an_invalid_one_are_enqueued() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
-        let mut row = ["a", "b", "c", "d"].map(|text| Publication::to_queue(&queue, text));
-        row[2] = row[2].clone().with(Properties::default().expires("soon"));
-        channel.publish_at_once(&row);
+        let mut batch = ["a", "b", "c", "d"].map(|text| Publication::to_queue(&queue, text));
+        batch[2] = batch[2].clone().with(Properties::default().expires("soon"));
+        channel.publish_at_once(&batch);
         assert_eq!(channel.expect_close().code, 406);
         let other = ctx.channel();
         other.expect_ready(&queue, 2);
@@ -90,7 +92,7 @@ fn publishes_before_an_invalid_one_count_once_and_those_behind_it_not_at_all() {
 }
 
 #[test]
-fn acks_before_an_unknown_tag_count_and_those_behind_it_do_not() {
+fn only_acks_before_an_unknown_tag_take_effect() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b", "c", "d"]);

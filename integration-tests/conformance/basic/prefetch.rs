@@ -22,7 +22,7 @@ fn a_consumer_holds_no_more_than_its_prefetch() {
     });
 }
 
-// rabbitmq: each settlement gives room, not only acks.
+// rabbitmq: rejects and nacks return prefetch credit, like acks.
 #[test]
 fn every_settlement_returns_prefetch_credit() {
     conformance(|ctx| {
@@ -39,7 +39,7 @@ fn every_settlement_returns_prefetch_credit() {
     });
 }
 
-// rabbitmq: the limit is each consumer's own.
+// rabbitmq: the limit is per consumer.
 #[test]
 fn each_consumer_of_a_channel_has_its_own_limit() {
     conformance(|ctx| {
@@ -48,15 +48,19 @@ fn each_consumer_of_a_channel_has_its_own_limit() {
         channel.consume(&ConsumerSpec::of(&queue).tag("one"));
         channel.consume(&ConsumerSpec::of(&queue).tag("two"));
         let held = channel.expect_deliveries(4);
-        let of = |tag: &str| held.iter().filter(|came| came.consumer_tag == tag).count();
+        let of = |tag: &str| {
+            held.iter()
+                .filter(|delivery| delivery.consumer_tag == tag)
+                .count()
+        };
         assert_eq!((of("one"), of("two")), (2, 2));
         channel.expect_no_delivery();
     });
 }
 
-// rabbitmq: a limit is for consumers that start later.
+// rabbitmq: a new limit applies only to consumers that start later.
 #[test]
-fn a_limit_is_for_consumers_that_start_later() {
+fn a_new_limit_applies_only_to_later_consumers() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         channel.prefetch(1);
@@ -68,15 +72,15 @@ fn a_limit_is_for_consumers_that_start_later() {
         channel.consume(&ConsumerSpec::of(&queue).tag("wide"));
         let more = channel.expect_deliveries(2);
         assert!(
-            more.iter().all(|came| came.consumer_tag == "wide"),
+            more.iter().all(|delivery| delivery.consumer_tag == "wide"),
             "{more:?}"
         );
     });
 }
 
-// rabbitmq: global limits are taken for limits of each consumer.
+// rabbitmq: a global limit is treated as a per-consumer limit.
 #[test]
-fn a_global_limit_is_taken_for_one_of_each_consumer() {
+fn a_global_limit_applies_per_consumer() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &["a", "b", "c"]);
         channel.call(&basic_qos_global(1));
@@ -109,12 +113,12 @@ fn a_global_limit_raises_and_lowers_that_of_existing_consumers() {
     });
 }
 
-// rabbitmq: a limit on octets is not there.
+// rabbitmq: a limit in bytes is not implemented.
 #[test]
 fn a_prefetch_size_closes_with_540() {
     conformance(|ctx| {
-        let octets = Method::new("basic.qos", vec![1u32.into(), 0u16.into(), false.into()]);
-        let close = ctx.channel().refused(&octets);
+        let qos = Method::new("basic.qos", vec![1u32.into(), 0u16.into(), false.into()]);
+        let close = ctx.channel().refused(&qos);
         let text = "NOT_IMPLEMENTED - prefetch_size!=0 (1)";
         assert_eq!(close, Close::connection(540, text, "basic.qos"));
     });
@@ -122,7 +126,7 @@ fn a_prefetch_size_closes_with_540() {
 
 // amqp 1.8.3.1: no-ack consumers have no limit.
 #[test]
-fn a_consumer_without_acks_has_no_limit() {
+fn a_no_ack_consumer_has_no_limit() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
@@ -133,7 +137,7 @@ fn a_consumer_without_acks_has_no_limit() {
     });
 }
 
-// amqp 1.8.3.1: basic.get asks for itself.
+// amqp 1.8.3.1: prefetch applies only to consumers.
 #[test]
 fn get_is_not_limited_by_prefetch() {
     conformance(|ctx| {
@@ -144,7 +148,7 @@ fn get_is_not_limited_by_prefetch() {
     });
 }
 
-// rabbitmq: messages stay in the queue until somebody has room.
+// rabbitmq: messages stay in the queue until a consumer has prefetch credit.
 #[test]
 fn a_slow_consumer_leaves_messages_to_others() {
     conformance(|ctx| {
@@ -166,9 +170,9 @@ fn a_slow_consumer_leaves_messages_to_others() {
     });
 }
 
-// rabbitmq: quorum queues know a consumer by its channel and tag
+// rabbitmq: quorum queues identify a consumer by its channel and tag.
 #[test]
-fn a_consumer_that_comes_again_under_its_tag_counts_what_it_left() {
+fn unacked_messages_of_a_reused_consumer_tag_count_towards_prefetch() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "quorum", &["a", "b", "c", "d", "e"]);
         channel.prefetch(3);

@@ -22,7 +22,7 @@ fn publishing_to_a_missing_exchange_closes_the_channel_with_404() {
     });
 }
 
-// rabbitmq: immediate is not there.
+// rabbitmq: the immediate flag is not implemented.
 #[test]
 fn an_immediate_publish_closes_with_540() {
     conformance(|ctx| {
@@ -69,7 +69,7 @@ fn a_mandatory_message_without_a_route_is_returned_whole() {
     });
 }
 
-// amqp 1.8.3.7: an empty body is returned as one.
+// amqp 1.8.3.7: a message with an empty body is returned too.
 #[test]
 fn an_empty_mandatory_message_is_returned() {
     conformance(|ctx| {
@@ -79,7 +79,7 @@ fn an_empty_mandatory_message_is_returned() {
     });
 }
 
-// amqp 1.8.3.7: mandatory says nothing about routed messages.
+// amqp 1.8.3.7: mandatory has no effect on routed messages.
 #[test]
 fn a_mandatory_message_with_a_route_is_not_returned() {
     conformance(|ctx| {
@@ -143,15 +143,15 @@ fn publishes_of_one_channel_keep_their_order() {
     });
 }
 
-// amqp 4.2.6: bodies of any size come back as they went.
+// amqp 4.2.6: bodies of any size are delivered unchanged.
 #[test]
-fn bodies_of_all_sizes_come_back_as_they_went() {
+fn bodies_of_all_sizes_are_preserved() {
     conformance(|ctx| {
         for kind in super::BOTH {
             let channel = ctx.channel();
             let queue = ctx.queue(kind);
             channel.declare(&QueueSpec::durable(&queue).argument("x-queue-type", kind));
-            // Around the sizes at which frames and stores change their ways.
+            // Sizes around the thresholds at which framing and storage behave differently.
             for length in [
                 0, 1, 4095, 4096, 8191, 8192, 131_063, 131_064, 131_065, 1_000_000,
             ] {
@@ -162,7 +162,7 @@ fn bodies_of_all_sizes_come_back_as_they_went() {
                 let delivery = channel.get_soon(&queue);
                 assert!(
                     delivery.body == body,
-                    "{kind}: a body of {length} octets has changed"
+                    "{kind}: a body of {length} bytes has changed"
                 );
                 channel.ack(&delivery);
             }
@@ -184,15 +184,16 @@ fn a_declared_queue_is_reachable_by_its_name_at_once() {
     });
 }
 
-/// What a publish with all of these faults is refused for.
-fn shown(ctx: &TestContext, exchange: &str, properties: Properties) -> Close {
+/// Publishes an invalid message and returns the resulting close.
+fn publish_error(ctx: &TestContext, exchange: &str, properties: Properties) -> Close {
     let channel = ctx.channel();
     channel.publish(&Publication::new(exchange, "nowhere", "body").with(properties));
     channel.expect_close()
 }
 
-/// Properties with a fault each, in the order in which they are told.
-fn faulty() -> [(Properties, &'static str); 4] {
+/// Invalid properties with the error reported for them. Each entry corrects the previous error, so
+/// the list shows the order of the checks.
+fn invalid_properties() -> [(Properties, &'static str); 4] {
     let mut all = Properties {
         reply_to: Some("amq.rabbitmq.reply-to".to_owned()),
         user_id: Some("nobody".to_owned()),
@@ -200,7 +201,7 @@ fn faulty() -> [(Properties, &'static str); 4] {
     }
     .header("CC", "no array")
     .expires("soon");
-    let mut less = || {
+    let mut next_case = || {
         let now = all.clone();
         match (&all.reply_to, &all.expiration, &all.headers) {
             (Some(_), ..) => all.reply_to = None,
@@ -210,47 +211,47 @@ fn faulty() -> [(Properties, &'static str); 4] {
         now
     };
     [
-        (less(), "fast reply consumer does not exist"),
-        (less(), "invalid expiration 'soon': no_integer"),
+        (next_case(), "fast reply consumer does not exist"),
+        (next_case(), "invalid expiration 'soon': no_integer"),
         (
-            less(),
+            next_case(),
             "invalid message: {unacceptable_type_in_header,\"CC\",longstr}",
         ),
         (
-            less(),
+            next_case(),
             "user_id property set to 'nobody' but authenticated user was 'guest'",
         ),
     ]
 }
 
-// rabbitmq: which of several faults is told
+// rabbitmq: which of several errors is reported
 #[test]
 fn an_error_of_the_exchange_is_reported_before_those_of_the_properties() {
     conformance(|ctx| {
         let missing = ctx.name("missing");
-        for (properties, _) in faulty() {
+        for (properties, _) in invalid_properties() {
             let text = format!("NOT_FOUND - no exchange '{missing}' in vhost '/'");
             let wanted = Close::channel(404, text, "basic.publish");
-            assert_eq!(shown(ctx, &missing, properties), wanted);
+            assert_eq!(publish_error(ctx, &missing, properties), wanted);
         }
     });
 }
 
-// rabbitmq: which of several faults is told
+// rabbitmq: which of several errors is reported
 #[test]
 fn errors_of_the_properties_are_reported_in_their_order() {
     conformance(|ctx| {
-        for (properties, text) in faulty() {
+        for (properties, text) in invalid_properties() {
             let text = format!("PRECONDITION_FAILED - {text}");
             let wanted = Close::channel(406, text, "basic.publish");
-            assert_eq!(shown(ctx, "amq.direct", properties), wanted);
+            assert_eq!(publish_error(ctx, "amq.direct", properties), wanted);
         }
     });
 }
 
-// rabbitmq: a channel does one thing after the other
+// rabbitmq: a channel processes its methods in order.
 #[test]
-fn an_answer_stands_for_everything_that_was_published_before() {
+fn a_reply_implies_that_earlier_publishes_are_enqueued() {
     conformance(|ctx| {
         for kind in ["classic", "quorum"] {
             let (publisher, reader) = (ctx.channel(), ctx.channel());
@@ -268,31 +269,31 @@ fn an_answer_stands_for_everything_that_was_published_before() {
     });
 }
 
-// rabbitmq: keys of messages are octets; clients send host names in Latin-1, and random identifiers.
+// rabbitmq: routing keys are bytes; clients send Latin-1 host names and random identifiers.
 #[test]
-fn a_routing_key_that_is_no_utf8_comes_out_as_it_went_in() {
+fn a_non_utf8_routing_key_is_delivered_unchanged() {
     conformance(|ctx| {
         let (channel, queue) = (ctx.channel(), ctx.queue("odd-keys"));
         channel.declare(&QueueSpec::transient(&queue));
         channel.bind(&queue, "amq.fanout", "");
         let connection = ctx.connect();
         connection.channel(1);
-        let octets_to = |exchange: &str| {
+        let encode_for = |exchange: &str| {
             let publication = Publication {
                 mandatory: true,
                 ..Publication::new(exchange, "caf?.log", "x")
             };
-            let mut octets = encode_publish(1, &publication, 131_072);
-            let place = octets.windows(8).position(|octets| octets == b"caf?.log");
-            octets[place.expect("It is in there.") + 3] = 0xE9;
-            octets
+            let mut bytes = encode_publish(1, &publication, 131_072);
+            let offset = bytes.windows(8).position(|bytes| bytes == b"caf?.log");
+            bytes[offset.expect("The frame contains the routing key.") + 3] = 0xE9;
+            bytes
         };
         let sent = Argument::ShortString(b"caf\xe9.log".to_vec());
-        connection.send_bytes(&octets_to("amq.fanout"));
+        connection.send_bytes(&encode_for("amq.fanout"));
         expect_soon("a message", &1, || channel.ready(&queue));
         let got = channel.call(&basic_get(&queue, true));
         assert_eq!((got.name, &got.arguments[3]), ("basic.get-ok", &sent));
-        connection.send_bytes(&octets_to(""));
+        connection.send_bytes(&encode_for(""));
         let (returned, _) = connection.wait_for(1, &["basic.return"]);
         assert_eq!(returned.arguments[3], sent);
     });

@@ -1,4 +1,4 @@
-//! basic.recover: all unacked messages of a channel go back.
+//! basic.recover: requeues all unacked messages of a channel.
 
 use integration_tests::request::basic_recover;
 use integration_tests::{Close, ConsumerSpec, Method, conformance};
@@ -7,7 +7,7 @@ use super::{BOTH, filled};
 
 // amqp 1.8.3.16
 #[test]
-fn recover_puts_all_unacked_messages_back() {
+fn recover_requeues_all_unacked_messages() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b"]);
@@ -16,7 +16,7 @@ fn recover_puts_all_unacked_messages_back() {
             channel.call(&basic_recover(true));
             channel.expect_ready(&queue, 2);
             let again = [channel.get_soon(&queue), channel.get_soon(&queue)];
-            let seen = again.map(|came| (came.text(), came.redelivered));
+            let seen = again.map(|delivery| (delivery.text(), delivery.redelivered));
             assert_eq!(
                 seen,
                 [("a".to_owned(), true), ("b".to_owned(), true)],
@@ -26,7 +26,7 @@ fn recover_puts_all_unacked_messages_back() {
     });
 }
 
-// amqp 1.8.3.16: the tags of before are forgotten.
+// amqp 1.8.3.16: recover invalidates earlier delivery tags.
 #[test]
 fn tags_from_before_a_recover_are_unknown() {
     conformance(|ctx| {
@@ -57,7 +57,7 @@ fn a_consumer_gets_recovered_messages_again() {
     });
 }
 
-// amqp 1.8.3.16: a consumer at its limit has room again after a recover.
+// amqp 1.8.3.16: a consumer at its prefetch limit has credit again after a recover.
 #[test]
 fn recover_returns_prefetch_credit_to_a_consumer_at_its_limit() {
     conformance(|ctx| {
@@ -74,10 +74,10 @@ fn recover_returns_prefetch_credit_to_a_consumer_at_its_limit() {
     });
 }
 
-// amqp 1.8.3.17: clients forget what they hold when recover-ok comes, so that nothing that comes
-// again may come before it.
+// amqp 1.8.3.17: clients drop their unacked deliveries on recover-ok, so no redelivery may arrive
+// before it.
 #[test]
-fn recover_ok_comes_before_the_messages_that_come_again() {
+fn recover_ok_comes_before_the_redeliveries() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);
@@ -94,7 +94,7 @@ fn recover_ok_comes_before_the_messages_that_come_again() {
     });
 }
 
-// rabbitmq: keeping messages with their consumer is not there.
+// rabbitmq: redelivery to the original consumer is not implemented.
 #[test]
 fn recover_without_requeue_closes_with_540() {
     conformance(|ctx| {
@@ -104,9 +104,9 @@ fn recover_without_requeue_closes_with_540() {
     });
 }
 
-// amqp 1.8.3.15: the old form has no answer.
+// amqp 1.8.3.15: the deprecated recover-async has no reply.
 #[test]
-fn recover_async_puts_messages_back_without_an_answer() {
+fn recover_async_requeues_without_a_reply() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &["a"]);
         channel.get_soon(&queue);

@@ -6,7 +6,7 @@ use integration_tests::{
     conformance,
 };
 
-/// The name that asks for direct replies.
+/// The pseudo-queue for direct replies.
 const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 /// Properties that ask for a direct reply.
@@ -37,21 +37,21 @@ fn a_reply_comes_without_a_queue() {
             .properties
             .reply_to
             .expect("The request names its reply address.");
-        // The suites of clients look for two words behind the name, the second one padded.
-        let words = reply_to.strip_prefix("amq.rabbitmq.reply-to.");
-        let (_, key) = words
-            .and_then(|words| words.split_once('.'))
+        // Test suites of client libraries expect two more segments, the second with base64 padding.
+        let segments = reply_to.strip_prefix("amq.rabbitmq.reply-to.");
+        let (_, key) = segments
+            .and_then(|segments| segments.split_once('.'))
             .unwrap_or_default();
         assert!(key.len() > 2 && key.ends_with("=="), "{reply_to}");
         responder.publish(&Publication::to_queue(&reply_to, "answer"));
         let reply = requester.expect_delivery();
         assert_eq!(reply.text(), "answer");
-        let shown = (
+        let actual = (
             reply.consumer_tag.as_str(),
             reply.exchange.as_str(),
             &reply.routing_key,
         );
-        assert_eq!(shown, ("replies", "", &reply_to));
+        assert_eq!(actual, ("replies", "", &reply_to));
     });
 }
 
@@ -67,7 +67,7 @@ fn a_reply_consumer_with_acks_closes_the_channel_with_406() {
     });
 }
 
-// rabbitmq: one reply consumer a channel
+// rabbitmq: one reply consumer per channel
 #[test]
 fn a_second_reply_consumer_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -93,9 +93,9 @@ fn a_request_without_a_reply_consumer_closes_the_channel_with_406() {
     });
 }
 
-// rabbitmq: a live reply name looks like a queue.
+// rabbitmq: a reply address looks like a queue while its requester's channel is open.
 #[test]
-fn a_live_reply_name_can_be_declared_and_a_dead_one_not() {
+fn a_reply_address_exists_until_its_channel_closes() {
     conformance(|ctx| {
         let (requester, responder, request) = request(ctx);
         let reply_to = request
@@ -127,7 +127,7 @@ fn a_reply_to_a_closed_channel_is_dropped() {
 
 // rabbitmq: replies are delivered to whoever asked for them and to nobody else.
 #[test]
-fn a_reply_name_is_no_queue_to_take_from() {
+fn others_cannot_consume_or_get_from_a_reply_address() {
     conformance(|ctx| {
         let (_requester, responder, request) = request(ctx);
         let reply_to = request
@@ -153,7 +153,7 @@ fn a_reply_name_is_no_queue_to_take_from() {
 
 // rabbitmq: a reply is routed like any message.
 #[test]
-fn a_reply_reaches_its_requester_once_and_the_queues_of_its_copies() {
+fn a_reply_reaches_its_requester_once_and_its_cc_and_bcc_queues() {
     conformance(|ctx| {
         let (requester, responder, request) = request(ctx);
         let address = request.properties.reply_to.expect("A reply address.");
@@ -161,12 +161,12 @@ fn a_reply_reaches_its_requester_once_and_the_queues_of_its_copies() {
         for queue in &queues {
             responder.declare(&QueueSpec::durable(queue));
         }
-        let [open, blind] = &queues;
-        // The address as the key, as a copy, and as both.
-        for (key, copy) in [(&address, open), (open, &address)] {
+        let [cc, bcc] = &queues;
+        // The reply address is the routing key or in CC, and always in BCC as well.
+        for (key, copy) in [(&address, cc), (cc, &address)] {
             let properties = Properties::persistent()
                 .header("CC", vec![Value::from(copy)])
-                .header("BCC", vec![Value::from(blind), Value::from(&address)]);
+                .header("BCC", vec![Value::from(bcc), Value::from(&address)]);
             let reply = Publication::to_queue(key, "answer").with(properties);
             assert!(responder.publish_confirmed(&reply));
             let reply = requester.expect_delivery();

@@ -1,11 +1,11 @@
-//! Messages that go back to their queue: where they stand then, and what they carry.
+//! Requeued messages: their position in the queue, and the redelivered flag.
 
 use integration_tests::request::{basic_nack, basic_reject};
 use integration_tests::{ConsumerSpec, conformance};
 
 use super::{BOTH, filled};
 
-// amqp 1.8.3.14: a message that comes again says so.
+// amqp 1.8.3.14: a redelivery has the redelivered flag.
 #[test]
 fn a_requeued_message_is_redelivered() {
     conformance(|ctx| {
@@ -24,11 +24,11 @@ fn a_requeued_message_is_redelivered() {
 
 // rabbitmq: a classic queue puts a message back where it was.
 #[test]
-fn a_classic_queue_puts_messages_back_in_their_place() {
+fn a_classic_queue_requeues_to_the_original_position() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &["a", "b", "c", "d", "e"]);
         let held: Vec<_> = (0..4).map(|_| channel.get_soon(&queue)).collect();
-        // Out of order and in pieces.
+        // Requeue out of order, in several steps.
         channel.requeue(&held[3]);
         channel.requeue(&held[1]);
         channel.send(&basic_nack(0, true, true));
@@ -57,7 +57,7 @@ fn a_requeued_message_may_go_to_another_consumer() {
 
 // rabbitmq: nack multiple with requeue
 #[test]
-fn nack_multiple_puts_all_back() {
+fn nack_multiple_requeues_all() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = filled(ctx, kind, &["a", "b", "c"]);

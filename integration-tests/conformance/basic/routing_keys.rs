@@ -22,7 +22,7 @@ fn keys() -> [Vec<u8>; 5] {
 }
 
 /// A fanout exchange, and a queue that is bound to it.
-fn bound(
+fn bound_queue(
     ctx: &TestContext,
     channel: &Channel,
     describe: impl FnOnce(QueueSpec) -> QueueSpec,
@@ -40,7 +40,7 @@ fn any_key_is_unchanged_in_gets_and_deliveries() {
         for kind in BOTH {
             let channel = ctx.channel();
             let (exchange, queue) =
-                bound(ctx, &channel, |spec| spec.argument("x-queue-type", kind));
+                bound_queue(ctx, &channel, |spec| spec.argument("x-queue-type", kind));
             let publication = Publication::new(&exchange, "", "m");
             for key in keys() {
                 channel.publish_with_key(&publication, &key);
@@ -83,11 +83,11 @@ fn a_binding_matches_its_own_bytes_only() {
 }
 
 #[test]
-fn x_death_has_the_bytes_of_the_key_and_of_its_copies() {
+fn x_death_keeps_the_bytes_of_routing_and_cc_keys() {
     conformance(|ctx| {
         let channel = ctx.channel();
-        let (dead_exchange, dead) = bound(ctx, &channel, |spec| spec);
-        let (exchange, queue) = bound(ctx, &channel, |spec| {
+        let (dead_exchange, dead) = bound_queue(ctx, &channel, |spec| spec);
+        let (exchange, queue) = bound_queue(ctx, &channel, |spec| {
             spec.argument("x-dead-letter-exchange", &dead_exchange)
         });
         let copy = Value::Text(b"\xff".to_vec());
@@ -100,7 +100,7 @@ fn x_death_has_the_bytes_of_the_key_and_of_its_copies() {
             let death = &letter
                 .properties
                 .get("x-death")
-                .expect("A history.")
+                .expect("An x-death header.")
                 .elements()[0];
             let named = death.as_table().and_then(|death| death.get("routing-keys"));
             let wanted = Value::Array(vec![Value::Text(key.clone()), copy.clone()]);
@@ -115,9 +115,9 @@ fn x_death_has_the_bytes_of_the_key_and_of_its_copies() {
 fn a_dead_letter_routing_key_may_be_any_bytes() {
     conformance(|ctx| {
         let channel = ctx.channel();
-        let (dead_exchange, dead) = bound(ctx, &channel, |spec| spec);
+        let (dead_exchange, dead) = bound_queue(ctx, &channel, |spec| spec);
         for key in keys() {
-            let (_, queue) = bound(ctx, &channel, |spec| {
+            let (_, queue) = bound_queue(ctx, &channel, |spec| {
                 spec.argument("x-dead-letter-exchange", &dead_exchange)
                     .argument("x-dead-letter-routing-key", Value::Text(key.clone()))
             });

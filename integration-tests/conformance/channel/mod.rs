@@ -34,31 +34,32 @@ fn a_closed_channel_may_be_opened_again() {
 
 // amqp 1.5.2.5: the number is free as soon as the close was sent; answers keep their order.
 #[test]
-fn a_channel_may_be_opened_right_behind_its_close() {
+fn a_channel_may_be_opened_right_after_its_close() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let channel = connection.channel(1);
-        let mut octets = frame(METHOD, 1, &channel_close().encode());
-        octets.extend(frame(METHOD, 1, &channel_open().encode()));
-        connection.send_bytes(&octets);
+        let mut bytes = frame(METHOD, 1, &channel_close().encode());
+        bytes.extend(frame(METHOD, 1, &channel_open().encode()));
+        connection.send_bytes(&bytes);
         channel.wait_for(&["channel.close-ok"]);
         channel.wait_for(&["channel.open-ok"]);
         channel.sync();
     });
 }
 
-// rabbitmq: what another thread of the client had sent behind the close is ignored, and a second close answered.
+// rabbitmq: methods that another client thread sent after the close are ignored, and a second close
+// is answered.
 #[test]
-fn methods_right_behind_the_clients_close_are_ignored() {
+fn methods_right_after_the_clients_close_are_ignored() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let channel = connection.channel(1);
         let queue = ctx.queue("q");
         channel.declare(&QueueSpec::durable(&queue));
-        let mut octets = frame(METHOD, 1, &channel_close().encode());
-        octets.extend(frame(METHOD, 1, &basic_get(&queue, false).encode()));
-        octets.extend(frame(METHOD, 1, &channel_close().encode()));
-        connection.send_bytes(&octets);
+        let mut bytes = frame(METHOD, 1, &channel_close().encode());
+        bytes.extend(frame(METHOD, 1, &basic_get(&queue, false).encode()));
+        bytes.extend(frame(METHOD, 1, &channel_close().encode()));
+        connection.send_bytes(&bytes);
         channel.wait_for(&["channel.close-ok"]);
         channel.wait_for(&["channel.close-ok"]);
         connection.channel(2).sync();
@@ -72,7 +73,7 @@ fn methods_after_the_brokers_close_are_ignored_until_close_ok() {
         let connection = ctx.connect();
         let channel = connection.channel(1);
         let missing = ctx.name("missing");
-        // All leave before the first can have been answered.
+        // All five are sent before the client reads the first reply.
         for _ in 0..5 {
             channel.send(&basic_get(&missing, false));
         }
@@ -108,7 +109,7 @@ fn a_channel_error_leaves_other_channels_alone() {
     });
 }
 
-// rabbitmq: closing a channel gives its unacked messages back.
+// rabbitmq: closing a channel requeues its unacked messages.
 #[test]
 fn closing_a_channel_requeues_its_unacked_messages_in_their_old_order() {
     conformance(|ctx| {
@@ -125,9 +126,9 @@ fn closing_a_channel_requeues_its_unacked_messages_in_their_old_order() {
     });
 }
 
-// amqp 1.5.2.5: what was published before the close counts.
+// amqp 1.5.2.5: publishes sent before the close take effect.
 #[test]
-fn publishes_before_the_close_of_a_channel_count() {
+fn publishes_before_a_channel_close_are_enqueued() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
@@ -154,7 +155,7 @@ fn closing_a_channel_ends_its_consumers() {
     });
 }
 
-// amqp 1.8.3: delivery tags are the channel's own.
+// amqp 1.8.3: delivery tags are scoped to their channel.
 #[test]
 fn delivery_tags_start_from_one_on_each_channel() {
     conformance(|ctx| {
@@ -178,7 +179,7 @@ fn flow_on_is_answered_with_flow_ok() {
     });
 }
 
-// amqp 1.5.2.3: a client may stop the content that comes to it.
+// amqp 1.5.2.3: a client may pause its deliveries.
 #[test]
 fn flow_off_pauses_deliveries_until_flow_on() {
     conformance(|ctx| {
@@ -195,7 +196,7 @@ fn flow_off_pauses_deliveries_until_flow_on() {
     });
 }
 
-// rabbitmq: access tickets are handed out and mean nothing.
+// rabbitmq: access tickets are issued but have no effect.
 #[test]
 fn access_request_is_answered_with_a_ticket() {
     conformance(|ctx| {
@@ -215,7 +216,7 @@ fn access_request_is_answered_with_a_ticket() {
     });
 }
 
-// amqp 2.3.5.1: answers keep the order of the questions.
+// amqp 2.3.5.1: replies are in the order of the requests.
 #[test]
 fn pipelined_methods_are_answered_in_order() {
     conformance(|ctx| {
@@ -225,11 +226,12 @@ fn pipelined_methods_are_answered_in_order() {
         channel.send(&basic_qos(1));
         channel.send(&basic_get(&queue, true));
         for wanted in ["queue.declare-ok", "basic.qos-ok", "basic.get-empty"] {
-            let came = channel
+            let received = channel
                 .connection()
                 .receive(integration_tests::connection::TIMEOUT);
-            let Some(integration_tests::connection::Incoming::Method { method, .. }) = came else {
-                panic!("expected {wanted}; came: {came:?}");
+            let Some(integration_tests::connection::Incoming::Method { method, .. }) = received
+            else {
+                panic!("expected {wanted}; got: {received:?}");
             };
             assert_eq!(method.name, wanted);
         }
@@ -253,9 +255,9 @@ fn a_channel_closed_for_a_publish_can_be_opened_again() {
     });
 }
 
-// rabbitmq: after its channel.close the broker says nothing more on the channel.
+// rabbitmq: after its channel.close the broker sends nothing more on the channel.
 #[test]
-fn nothing_is_delivered_behind_the_brokers_close() {
+fn nothing_is_delivered_after_the_brokers_close() {
     conformance(|ctx| {
         let queue = ctx.queue("busy");
         let publisher = ctx.channel();
@@ -271,7 +273,7 @@ fn nothing_is_delivered_behind_the_brokers_close() {
             match consumer.connection().receive(TIMEOUT) {
                 Some(Incoming::Method { method, .. }) if method.name == "channel.close" => break,
                 Some(Incoming::Method { .. } | Incoming::Heartbeat) => {}
-                other => panic!("expected a close; came: {other:?}"),
+                other => panic!("expected a close; got: {other:?}"),
             }
         }
         publisher.put_all(&queue, &texts);

@@ -1,4 +1,4 @@
-//! Class confirm: what a publisher hears, and when.
+//! Class confirm: which confirms a publisher receives, and when.
 
 use integration_tests::connection::TIMEOUT;
 use integration_tests::request::{channel_close, confirm_select, queue_delete};
@@ -8,7 +8,7 @@ use integration_tests::{
     conformance,
 };
 
-/// All kinds of queues that a publish can be confirmed by.
+/// The queue types that these tests cover.
 const KINDS: [&str; 2] = ["classic", "quorum"];
 
 // rabbitmq: confirm.select
@@ -23,7 +23,7 @@ fn select_may_be_repeated() {
 
 // rabbitmq: no-wait
 #[test]
-fn select_without_waiting_has_no_answer_and_counts() {
+fn a_no_wait_select_enables_confirms_without_a_reply() {
     conformance(|ctx| {
         let channel = ctx.channel();
         channel.send(&Method::new("confirm.select", vec![true.into()]));
@@ -79,13 +79,14 @@ fn a_return_comes_before_its_confirm() {
         let channel = ctx.channel();
         channel.confirm_select();
         channel.publish(&Publication::new("", &ctx.name("nowhere"), "a").mandatory());
-        let came = channel.wait_for(&["basic.return", "basic.ack"]).0;
-        assert_eq!(came.name, "basic.return");
+        let received = channel.wait_for(&["basic.return", "basic.ack"]).0;
+        assert_eq!(received.name, "basic.return");
         assert_eq!(channel.outcomes(), [(1, true)]);
     });
 }
 
-// rabbitmq: what finds no queue is confirmed at once. Clients take the ack behind a return for its.
+// rabbitmq: an unroutable message is confirmed at once. Clients assume that the ack after a return
+// belongs to the returned message.
 #[test]
 fn each_return_is_followed_by_the_ack_of_its_message() {
     conformance(|ctx| {
@@ -108,14 +109,14 @@ fn skip_to(connection: &Connection, name: &str) {
         match connection.receive(TIMEOUT) {
             Some(Incoming::Method { method, .. }) if method.name == name => return,
             Some(Incoming::Method { .. } | Incoming::Heartbeat) => {}
-            other => panic!("expected {name}; came: {other:?}"),
+            other => panic!("expected {name}; got: {other:?}"),
         }
     }
 }
 
-// A late ack would confirm a publish of whoever opened the number again.
+// A late ack would confirm a publish on the new channel with the same number.
 #[test]
-fn a_channel_opened_again_hears_no_confirms_of_the_one_before() {
+fn a_reopened_channel_gets_no_confirms_of_the_previous_one() {
     conformance(|ctx| {
         let connection = ctx.connect();
         for (kind, is_refused) in KINDS
@@ -172,9 +173,9 @@ fn a_message_for_several_queues_is_confirmed_once() {
     });
 }
 
-// rabbitmq: numbers count from the select on.
+// rabbitmq: sequence numbers start at confirm.select.
 #[test]
-fn numbers_count_from_the_select() {
+fn sequence_numbers_start_at_the_select() {
     conformance(|ctx| {
         let channel = ctx.channel();
         channel.publish(&Publication::new("", &ctx.name("nowhere"), "before"));
@@ -184,9 +185,9 @@ fn numbers_count_from_the_select() {
     });
 }
 
-// rabbitmq: each channel counts for itself.
+// rabbitmq: sequence numbers are per channel.
 #[test]
-fn each_channel_counts_for_itself() {
+fn sequence_numbers_are_per_channel() {
     conformance(|ctx| {
         let connection = ctx.connect();
         for channel in [connection.channel(1), connection.channel(2)] {
@@ -213,9 +214,9 @@ fn a_publish_is_confirmed_while_its_message_is_unacked() {
     });
 }
 
-// rabbitmq: publishes to a queue that goes are settled one way or the other.
+// rabbitmq: every publish to a queue that is being deleted is acked or nacked.
 #[test]
-fn publishes_are_settled_when_their_queue_goes() {
+fn publishes_are_settled_when_their_queue_is_deleted() {
     conformance(|ctx| {
         for kind in KINDS {
             let channel = ctx.channel();
@@ -243,7 +244,7 @@ fn confirms_on_a_transactional_channel_close_it_with_406() {
     });
 }
 
-// rabbitmq: a publish that costs the channel is not confirmed.
+// rabbitmq: a publish that closes the channel is not confirmed.
 #[test]
 fn a_publish_to_a_missing_exchange_is_not_confirmed() {
     conformance(|ctx| {

@@ -1,4 +1,4 @@
-//! The orderly end of a connection, from either side.
+//! Closing a connection, from either side.
 
 use integration_tests::request::{channel_close, connection_close};
 use integration_tests::{Close, Method, Publication, QueueSpec, conformance, expect_soon};
@@ -20,9 +20,9 @@ fn close_with_open_channels_is_answered_with_close_ok() {
     });
 }
 
-// amqp 1.4.2.8: what was sent before the close counts.
+// amqp 1.4.2.8: methods sent before the close take effect.
 #[test]
-fn publishes_before_the_close_count() {
+fn publishes_before_the_close_are_enqueued() {
     conformance(|ctx| {
         let watcher = ctx.channel();
         let queue = ctx.queue("last");
@@ -35,9 +35,9 @@ fn publishes_before_the_close_count() {
     });
 }
 
-// rabbitmq: a socket that just ends does no harm to what was handled.
+// rabbitmq: a dropped socket does not undo what was already processed.
 #[test]
-fn confirmed_publishes_survive_the_end_of_the_socket() {
+fn confirmed_publishes_survive_a_dropped_socket() {
     conformance(|ctx| {
         let watcher = ctx.channel();
         let queue = ctx.queue("cut");
@@ -49,9 +49,9 @@ fn confirmed_publishes_survive_the_end_of_the_socket() {
     });
 }
 
-// rabbitmq: the end of the socket gives unacked messages back.
+// rabbitmq: a dropped socket requeues unacked messages.
 #[test]
-fn the_end_of_the_socket_requeues_unacked_messages() {
+fn a_dropped_socket_requeues_unacked_messages() {
     conformance(|ctx| {
         let watcher = ctx.channel();
         let queue = ctx.queue("back");
@@ -65,17 +65,17 @@ fn the_end_of_the_socket_requeues_unacked_messages() {
     });
 }
 
-// amqp 1.4.2.8: a half-sent message is no message.
+// amqp 1.4.2.8: an incomplete message is discarded.
 #[test]
-fn a_publish_without_its_body_is_forgotten_with_the_connection() {
+fn an_incomplete_publish_is_discarded_on_disconnect() {
     conformance(|ctx| {
         let watcher = ctx.channel();
         let queue = ctx.queue("half");
         watcher.declare(&QueueSpec::durable(&queue));
         let channel = ctx.channel();
         let publication = Publication::to_queue(&queue, "whole");
-        let octets = integration_tests::connection::encode_publish(1, &publication, 131_072);
-        channel.connection().send_bytes(&octets[..octets.len() - 8]);
+        let bytes = integration_tests::connection::encode_publish(1, &publication, 131_072);
+        channel.connection().send_bytes(&bytes[..bytes.len() - 8]);
         channel.connection().drop_socket();
         watcher.put_all(&queue, ["other"]);
         assert_eq!(watcher.take_all(&queue), ["other"]);
@@ -144,7 +144,7 @@ fn closing_a_channel_leaves_the_connection_open() {
 
 // rabbitmq: consumers of an ended connection are gone.
 #[test]
-fn the_end_of_the_socket_cancels_consumers() {
+fn a_dropped_socket_cancels_consumers() {
     conformance(|ctx| {
         let watcher = ctx.channel();
         let queue = ctx.queue("left");
@@ -153,8 +153,8 @@ fn the_end_of_the_socket_cancels_consumers() {
         channel.consume(&integration_tests::ConsumerSpec::of(&queue));
         assert_eq!(watcher.declare(&QueueSpec::passive(&queue)).consumers, 1);
         channel.connection().drop_socket();
-        let look = || watcher.declare(&QueueSpec::passive(&queue)).consumers;
-        expect_soon("consumers", &0, look);
+        let consumer_count = || watcher.declare(&QueueSpec::passive(&queue)).consumers;
+        expect_soon("consumers", &0, consumer_count);
     });
 }
 

@@ -1,4 +1,4 @@
-//! Content: header and body frames behind a method, and what is wrong without them.
+//! Content: the header and body frames that follow a method, and errors in their sequence.
 
 use integration_tests::connection::{encode_publish, header_payload};
 use integration_tests::request::basic_publish;
@@ -7,11 +7,11 @@ use integration_tests::{
     Channel, Close, Connection, Properties, Publication, QueueSpec, TestContext, conformance,
 };
 
-/// The largest body that is ever taken, 512 MiB.
+/// The protocol limit on a body, 512 MiB, whatever the configuration.
 const BODY_BYTES_MAX: u64 = 536_870_912;
 
-/// Channel 1 that has heard basic.publish and waits for the content.
-fn publishing(ctx: &TestContext) -> (Connection, Channel) {
+/// Opens channel 1 and sends basic.publish, so that the broker expects content next.
+fn start_publish(ctx: &TestContext) -> (Connection, Channel) {
     let channel = ctx.channel();
     channel.send(&basic_publish(&Publication::new("", "nowhere", "")));
     (channel.connection().clone(), channel)
@@ -35,7 +35,7 @@ fn a_content_header_without_a_publish_closes_with_505() {
 #[test]
 fn a_body_without_a_header_closes_with_505() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         connection.send_bytes(&frame(BODY, 1, b"body"));
         let text = "UNEXPECTED_FRAME - expected content header for class 60, \
                     got non content header frame instead";
@@ -44,11 +44,11 @@ fn a_body_without_a_header_closes_with_505() {
     });
 }
 
-// amqp 4.2.6.1: header and method are of one class.
+// amqp 4.2.6.1: the content header has the class of its method.
 #[test]
 fn a_header_of_another_class_closes_with_505() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         let mut header = header_payload(0, &Properties::default());
         header[1] = 50;
         connection.send_bytes(&frame(HEADER, 1, &header));
@@ -63,7 +63,7 @@ fn a_header_of_another_class_closes_with_505() {
 #[test]
 fn a_header_with_weight_closes_with_505() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         let mut header = header_payload(0, &Properties::default());
         header[3] = 1;
         connection.send_bytes(&frame(HEADER, 1, &header));
@@ -76,7 +76,7 @@ fn a_header_with_weight_closes_with_505() {
 #[test]
 fn a_method_in_the_middle_of_a_body_closes_with_505() {
     conformance(|ctx| {
-        let (connection, channel) = publishing(ctx);
+        let (connection, channel) = start_publish(ctx);
         connection.send_bytes(&frame(
             HEADER,
             1,
@@ -94,7 +94,7 @@ fn a_method_in_the_middle_of_a_body_closes_with_505() {
 #[test]
 fn a_body_longer_than_announced_closes_with_501() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         connection.send_bytes(&frame(
             HEADER,
             1,
@@ -110,9 +110,9 @@ fn a_body_longer_than_announced_closes_with_501() {
 
 // rabbitmq: no body is larger than 512 MiB.
 #[test]
-fn an_announced_body_beyond_all_bounds_closes_with_501() {
+fn an_announced_body_above_512_mib_closes_with_501() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         let header = header_payload(BODY_BYTES_MAX + 1, &Properties::default());
         connection.send_bytes(&frame(HEADER, 1, &header));
         let close = connection.expect_close(0);
@@ -126,10 +126,10 @@ fn an_announced_body_beyond_all_bounds_closes_with_501() {
 #[test]
 fn a_malformed_property_list_closes_with_541() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         let mut header = header_payload(0, &Properties::default());
         let length = header.len();
-        // Says that a content type follows, and nothing follows.
+        // Sets the content-type flag without adding a value.
         header[length - 2] = 0x80;
         connection.send_bytes(&frame(HEADER, 1, &header));
         let close = connection.expect_close(0);
@@ -137,11 +137,11 @@ fn a_malformed_property_list_closes_with_541() {
     });
 }
 
-// rabbitmq: a second set of flags is not for class basic.
+// rabbitmq: class basic has no second word of property flags.
 #[test]
 fn continued_property_flags_close_with_541() {
     conformance(|ctx| {
-        let (connection, _channel) = publishing(ctx);
+        let (connection, _channel) = start_publish(ctx);
         let mut header = header_payload(0, &Properties::default());
         let length = header.len();
         header[length - 1] = 0x01;
@@ -152,7 +152,7 @@ fn continued_property_flags_close_with_541() {
     });
 }
 
-// rabbitmq: the flag that no property has is overlooked.
+// rabbitmq: the unused flag bit is ignored.
 #[test]
 fn the_unused_property_flag_is_tolerated() {
     conformance(|ctx| {
@@ -225,14 +225,14 @@ fn content_of_two_channels_may_be_interleaved() {
             connection.send_bytes(&frame(BODY, number, part.as_bytes()));
         }
         first.expect_ready(&queue, 2);
-        // The order between channels is nobody's promise.
+        // Order across channels is not guaranteed.
         let mut texts = first.take_all(&queue);
         texts.sort_unstable();
         assert_eq!(texts, ["first!", "second"]);
     });
 }
 
-// amqp 4.2.6: methods of another channel pass through an unfinished body.
+// amqp 4.2.6: an unfinished body does not block other channels.
 #[test]
 fn another_channel_works_while_a_body_is_unfinished() {
     conformance(|ctx| {
@@ -240,8 +240,8 @@ fn another_channel_works_while_a_body_is_unfinished() {
         let (first, second) = (connection.channel(1), connection.channel(2));
         let queue = ctx.queue("slow");
         first.declare(&QueueSpec::durable(&queue));
-        let octets = encode_publish(1, &Publication::to_queue(&queue, "slow"), 131_072);
-        let (begin, end) = octets.split_at(octets.len() - 12);
+        let bytes = encode_publish(1, &Publication::to_queue(&queue, "slow"), 131_072);
+        let (begin, end) = bytes.split_at(bytes.len() - 12);
         connection.send_bytes(begin);
         second.sync();
         connection.send_bytes(end);
@@ -249,7 +249,7 @@ fn another_channel_works_while_a_body_is_unfinished() {
     });
 }
 
-// rabbitmq: a message above max_message_size is refused when it has come whole.
+// rabbitmq: a message above max_message_size is refused once it has been received completely.
 #[test]
 fn a_message_above_the_size_limit_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -269,7 +269,7 @@ fn a_message_above_the_size_limit_closes_the_channel_with_406() {
 
 // rabbitmq: the limit itself is allowed.
 #[test]
-fn a_message_of_just_the_size_limit_passes() {
+fn a_message_of_exactly_the_size_limit_is_accepted() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let queue = ctx.queue("large");
@@ -282,7 +282,7 @@ fn a_message_of_just_the_size_limit_passes() {
 
 // amqp 4.2.3: the frame type of a publish's parts
 #[test]
-fn frames_of_another_channel_between_method_and_header_are_fine() {
+fn frames_of_another_channel_may_come_between_method_and_header() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
@@ -297,12 +297,12 @@ fn frames_of_another_channel_between_method_and_header_are_fine() {
     });
 }
 
-// amqp 1.5.2.5: a peer gives a channel up at any moment. Proxies do, when one of the clients that share a connection
-// dies in the middle of a publish.
+// amqp 1.5.2.5: a peer may close a channel at any time. Proxies do so when one of the clients that
+// share a connection dies in the middle of a publish.
 #[test]
 fn a_channel_may_be_closed_in_the_middle_of_a_publish() {
     conformance(|ctx| {
-        let (connection, channel) = publishing(ctx);
+        let (connection, channel) = start_publish(ctx);
         connection.send_bytes(&frame(
             HEADER,
             1,

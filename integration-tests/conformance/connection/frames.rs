@@ -1,18 +1,18 @@
-//! Frames that are wrong in themselves. The explanations are RabbitMQ's, Erlang notation included,
-//! since people search for them.
+//! Malformed frames. The reply texts are RabbitMQ's, Erlang notation included, since people search
+//! for them.
 
 use integration_tests::wire::frame::{BODY, HEADER, HEARTBEAT, METHOD, frame, frame_with};
 use integration_tests::{Close, Connection, Login, Method, TestContext, conformance};
 
-/// The close that follows `octets` on a fresh connection; channel 1 is open.
-fn close_after(ctx: &TestContext, octets: &[u8]) -> Close {
+/// Sends `bytes` on a new connection with channel 1 open, and returns the resulting close.
+fn close_after(ctx: &TestContext, bytes: &[u8]) -> Close {
     let connection = ctx.connect();
     connection.channel(1);
-    connection.send_bytes(octets);
+    connection.send_bytes(bytes);
     connection.expect_close(0)
 }
 
-// amqp 4.2.3: the end octet is 206.
+// amqp 4.2.3: the frame-end octet is 206.
 #[test]
 fn a_wrong_end_byte_closes_with_501() {
     conformance(|ctx| {
@@ -56,7 +56,7 @@ fn a_heartbeat_on_a_channel_closes_with_505() {
 #[test]
 fn a_frame_above_the_agreed_size_closes_with_501() {
     conformance(|ctx| {
-        // Eight octets beyond the agreed size are still let through.
+        // Frames up to eight bytes above the negotiated size are tolerated.
         let size = 131_072 + 1;
         let close = close_after(ctx, &frame(BODY, 1, &vec![0; size]));
         let text = "FRAME_ERROR - type 3, all octets = <<>>: {frame_too_large,131073,131064}";
@@ -64,9 +64,9 @@ fn a_frame_above_the_agreed_size_closes_with_501() {
     });
 }
 
-// amqp 4.2.3: the size is refused from the frame's head, before its payload comes.
+// amqp 4.2.3: the size is checked in the frame header, before the payload arrives.
 #[test]
-fn a_frame_size_beyond_all_bounds_is_refused_from_its_head() {
+fn a_huge_frame_is_refused_before_its_payload_arrives() {
     conformance(|ctx| {
         let close = close_after(ctx, &[METHOD, 0, 1, 0xFF, 0xFF, 0xFF, 0xFF]);
         assert_eq!(close.code, 501, "{close:?}");
@@ -75,9 +75,9 @@ fn a_frame_size_beyond_all_bounds_is_refused_from_its_head() {
     });
 }
 
-// rabbitmq: before tune-ok a frame may have 8192 octets; more ends the socket.
+// rabbitmq: before tune-ok, a frame above 8192 bytes closes the socket.
 #[test]
-fn a_large_frame_before_tune_ok_ends_the_socket_silently() {
+fn a_large_frame_before_tune_ok_closes_the_socket_silently() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         connection.start();
@@ -88,7 +88,7 @@ fn a_large_frame_before_tune_ok_ends_the_socket_silently() {
     });
 }
 
-// rabbitmq: content belongs to channels.
+// rabbitmq: content is not allowed on channel 0.
 #[test]
 fn a_content_body_on_channel_0_closes_with_505() {
     conformance(|ctx| {
@@ -98,7 +98,7 @@ fn a_content_body_on_channel_0_closes_with_505() {
     });
 }
 
-// rabbitmq: a content header needs its twelve octets before it is one.
+// rabbitmq: a content header of fewer than twelve bytes is an unknown frame.
 #[test]
 fn a_short_content_header_on_channel_0_closes_with_501() {
     conformance(|ctx| {
@@ -108,9 +108,9 @@ fn a_short_content_header_on_channel_0_closes_with_501() {
     });
 }
 
-// rabbitmq: an unknown class ends the socket without a word.
+// rabbitmq: an unknown class closes the socket without a connection.close.
 #[test]
-fn an_unknown_class_ends_the_socket_silently() {
+fn an_unknown_class_closes_the_socket_silently() {
     conformance(|ctx| {
         let connection = ctx.connect();
         connection.channel(1);
@@ -142,9 +142,9 @@ fn truncated_arguments_close_with_501() {
     });
 }
 
-// rabbitmq: arguments that go on too long
+// rabbitmq: trailing bytes after the arguments
 #[test]
-fn bytes_behind_the_arguments_close_with_501() {
+fn bytes_after_the_arguments_close_with_501() {
     conformance(|ctx| {
         let mut payload = Method::new("tx.select", vec![]).encode();
         payload.push(0);
@@ -154,7 +154,7 @@ fn bytes_behind_the_arguments_close_with_501() {
     });
 }
 
-// rabbitmq: on channel 0 the same is an internal error.
+// rabbitmq: on channel 0, truncated arguments are an internal error.
 #[test]
 fn truncated_arguments_on_channel_0_close_with_541() {
     conformance(|ctx| {
@@ -177,20 +177,20 @@ fn a_name_that_is_not_utf_8_closes_with_501() {
     });
 }
 
-// amqp 4.2.3: octets come in any pieces.
+// amqp 4.2.3: the byte stream may be split anywhere.
 #[test]
 fn frames_that_come_byte_by_byte_are_understood() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let channel = connection.channel(1);
-        let octets = frame(
+        let bytes = frame(
             METHOD,
             1,
             &integration_tests::request::basic_qos(1).encode(),
         );
-        octets
+        bytes
             .iter()
-            .for_each(|octet| connection.send_bytes(&[*octet]));
+            .for_each(|byte| connection.send_bytes(&[*byte]));
         channel.wait_for(&["basic.qos-ok"]);
     });
 }
@@ -201,12 +201,12 @@ fn methods_that_come_together_are_answered_in_order() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let (first, second) = (connection.channel(1), connection.channel(2));
-        let mut octets = Vec::new();
+        let mut bytes = Vec::new();
         for number in [1, 2, 1] {
             let qos = integration_tests::request::basic_qos(1).encode();
-            octets.extend(frame(METHOD, number, &qos));
+            bytes.extend(frame(METHOD, number, &qos));
         }
-        connection.send_bytes(&octets);
+        connection.send_bytes(&bytes);
         first.wait_for(&["basic.qos-ok"]);
         first.wait_for(&["basic.qos-ok"]);
         second.wait_for(&["basic.qos-ok"]);

@@ -3,7 +3,7 @@
 use integration_tests::connection::{PROTOCOL_HEADER, open};
 use integration_tests::{Close, Connection, Login, TestContext, Value, conformance};
 
-/// Sends a header that is not ours and takes the eight octets that answer it.
+/// Sends an unsupported protocol header and returns the broker's eight-byte reply.
 fn answer_to(ctx: &TestContext, header: &[u8; 8]) -> Vec<u8> {
     let connection = Connection::dial(ctx.address());
     connection.send_bytes(header);
@@ -21,7 +21,7 @@ fn the_header_is_answered_with_start() {
     });
 }
 
-// amqp 4.2.2: a version that the server lacks is answered with the one it has.
+// amqp 4.2.2: an unsupported version is answered with the supported one.
 #[test]
 fn a_later_version_is_answered_with_the_header_of_0_9_1() {
     conformance(|ctx| assert_eq!(answer_to(ctx, b"AMQP\x00\x00\x0a\x00"), PROTOCOL_HEADER));
@@ -39,9 +39,9 @@ fn the_header_of_amqp_1_0_is_answered_with_the_header_of_0_9_1() {
     conformance(|ctx| assert_eq!(answer_to(ctx, b"AMQP\x00\x01\x00\x00"), PROTOCOL_HEADER));
 }
 
-// rabbitmq: 0-9 is taken for 0-9-1.
+// rabbitmq: 0-9 is treated as 0-9-1.
 #[test]
-fn the_header_of_0_9_is_taken_for_0_9_1() {
+fn the_header_of_0_9_is_treated_as_0_9_1() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         connection.send_bytes(b"AMQP\x01\x01\x00\x09");
@@ -49,14 +49,14 @@ fn the_header_of_0_9_is_taken_for_0_9_1() {
     });
 }
 
-// amqp 2.2.4: octets may come in any pieces.
+// amqp 2.2.4: the byte stream may be split anywhere.
 #[test]
 fn a_header_that_comes_byte_by_byte_is_understood() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         PROTOCOL_HEADER
             .iter()
-            .for_each(|octet| connection.send_bytes(&[*octet]));
+            .for_each(|byte| connection.send_bytes(&[*byte]));
         connection.wait_for(0, &["connection.start"]);
     });
 }

@@ -14,7 +14,7 @@ fn every_second() -> Login {
     }
 }
 
-// amqp 4.2.7: the broker sends heartbeats when it has nothing else to say.
+// amqp 4.2.7: the broker sends heartbeats when it has nothing else to send.
 #[test]
 fn an_idle_connection_gets_heartbeats() {
     conformance(|ctx| {
@@ -29,7 +29,7 @@ fn an_idle_connection_gets_heartbeats() {
     });
 }
 
-// amqp 4.2.7: a silent peer is dead; the socket just ends.
+// amqp 4.2.7: a silent peer is considered dead, and its socket is closed.
 #[test]
 fn a_client_that_falls_silent_is_dropped() {
     conformance(|ctx| {
@@ -37,7 +37,7 @@ fn a_client_that_falls_silent_is_dropped() {
     });
 }
 
-// amqp 4.2.7: a client that sends heartbeats lives on.
+// amqp 4.2.7: a client that sends heartbeats stays connected.
 #[test]
 fn a_client_that_sends_heartbeats_is_kept() {
     conformance(|ctx| {
@@ -46,14 +46,17 @@ fn a_client_that_sends_heartbeats_is_kept() {
         let end = Instant::now() + Duration::from_secs(5);
         while Instant::now() < end {
             connection.send_bytes(&frame(HEARTBEAT, 0, &[]));
-            let came = connection.receive(Duration::from_millis(400));
-            assert!(matches!(came, None | Some(Incoming::Heartbeat)), "{came:?}");
+            let received = connection.receive(Duration::from_millis(400));
+            assert!(
+                matches!(received, None | Some(Incoming::Heartbeat)),
+                "{received:?}"
+            );
         }
         connection.close();
     });
 }
 
-// amqp 4.2.7: any traffic does for a heartbeat.
+// amqp 4.2.7: any traffic counts as a heartbeat.
 #[test]
 fn a_client_that_sends_methods_is_kept() {
     conformance(|ctx| {
@@ -69,7 +72,7 @@ fn a_client_that_sends_methods_is_kept() {
 
 // amqp 1.4.2.6: zero turns heartbeats off.
 #[test]
-fn without_heartbeats_nothing_comes_and_nobody_is_dropped() {
+fn with_heartbeats_off_none_are_sent_or_required() {
     conformance(|ctx| {
         let connection = ctx.connect();
         assert_eq!(connection.receive(Duration::from_secs(4)), None);
@@ -77,9 +80,9 @@ fn without_heartbeats_nothing_comes_and_nobody_is_dropped() {
     });
 }
 
-// rabbitmq: a heartbeat longer than the offer is taken.
+// rabbitmq: the client may choose a longer heartbeat interval than the broker offers.
 #[test]
-fn a_heartbeat_longer_than_offered_is_taken() {
+fn a_heartbeat_longer_than_offered_is_accepted() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         let mut tune = connection.log_in(&Login::default());

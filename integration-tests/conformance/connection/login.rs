@@ -1,9 +1,9 @@
-//! Who may log in, by which mechanism, and what the others hear.
+//! Authentication: the SASL mechanisms, and how a failed login is reported.
 
 use integration_tests::connection::{Instead, TIMEOUT, amqplain_response};
 use integration_tests::{Close, Connection, Login, Table, TestContext, conformance};
 
-/// The text that hides what was wrong with the credentials.
+/// The close for a failed login. It does not reveal what was wrong with the credentials.
 fn refusal(mechanism: &str) -> Close {
     let text = format!(
         "ACCESS_REFUSED - Login was refused using authentication mechanism {mechanism}. \
@@ -12,18 +12,18 @@ fn refusal(mechanism: &str) -> Close {
     Close::connection(403, text, "")
 }
 
-/// Sends start-ok and takes what follows: a close or the end of the socket.
+/// Sends a start-ok that must fail. Returns the result: a connection.close or a closed socket.
 fn start_ok(ctx: &TestContext, login: &Login, mechanism: &str, response: &[u8]) -> Instead {
     let connection = Connection::dial(ctx.address());
     connection.start();
     connection.send(0, &login.start_ok_by(mechanism, response));
-    let came = connection.wait_within(0, &["connection.tune"], TIMEOUT);
-    came.expect_err("The broker must not let this client in.")
+    let received = connection.wait_within(0, &["connection.tune"], TIMEOUT);
+    received.expect_err("The broker must not let this client in.")
 }
 
 // amqp 4.1: PLAIN
 #[test]
-fn plain_lets_guest_in() {
+fn guest_can_log_in_with_plain() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         connection.start();
@@ -34,7 +34,7 @@ fn plain_lets_guest_in() {
 
 // rabbitmq: AMQPLAIN carries a table without its length.
 #[test]
-fn amqplain_lets_guest_in() {
+fn guest_can_log_in_with_amqplain() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         connection.start();
@@ -46,7 +46,7 @@ fn amqplain_lets_guest_in() {
 
 // rabbitmq: ANONYMOUS logs in as the user that the configuration names.
 #[test]
-fn anonymous_lets_in() {
+fn an_anonymous_login_succeeds() {
     conformance(|ctx| {
         let connection = Connection::dial(ctx.address());
         connection.start();
@@ -57,19 +57,19 @@ fn anonymous_lets_in() {
 
 // rabbitmq: capability authentication_failure_close
 #[test]
-fn a_wrong_password_closes_with_403_when_the_client_can_bear_it() {
+fn a_wrong_password_closes_with_403_if_the_client_has_the_capability() {
     conformance(|ctx| {
-        let came = start_ok(ctx, &Login::default(), "PLAIN", b"\0guest\0wrong");
-        assert_eq!(came, Instead::Closed(refusal("PLAIN")));
+        let received = start_ok(ctx, &Login::default(), "PLAIN", b"\0guest\0wrong");
+        assert_eq!(received, Instead::Closed(refusal("PLAIN")));
     });
 }
 
 // rabbitmq: capability authentication_failure_close
 #[test]
-fn an_unknown_user_hears_the_same_as_one_with_a_wrong_password() {
+fn an_unknown_user_gets_the_same_error_as_a_wrong_password() {
     conformance(|ctx| {
-        let came = start_ok(ctx, &Login::default(), "PLAIN", b"\0nobody\0guest");
-        assert_eq!(came, Instead::Closed(refusal("PLAIN")));
+        let received = start_ok(ctx, &Login::default(), "PLAIN", b"\0nobody\0guest");
+        assert_eq!(received, Instead::Closed(refusal("PLAIN")));
     });
 }
 
@@ -78,47 +78,47 @@ fn an_unknown_user_hears_the_same_as_one_with_a_wrong_password() {
 fn a_wrong_amqplain_password_closes_with_403() {
     conformance(|ctx| {
         let response = amqplain_response("guest", "wrong");
-        let came = start_ok(ctx, &Login::default(), "AMQPLAIN", &response);
-        assert_eq!(came, Instead::Closed(refusal("AMQPLAIN")));
+        let received = start_ok(ctx, &Login::default(), "AMQPLAIN", &response);
+        assert_eq!(received, Instead::Closed(refusal("AMQPLAIN")));
     });
 }
 
-// amqp 1.4.2.2: without the capability the socket just ends.
+// amqp 1.4.2.2: without authentication_failure_close, the broker only closes the socket.
 #[test]
-fn a_wrong_password_ends_the_socket_silently_without_the_capability() {
+fn a_wrong_password_closes_the_socket_silently_without_the_capability() {
     conformance(|ctx| {
         let login = Login {
             capabilities: Table::default(),
             ..Login::default()
         };
-        let came = start_ok(ctx, &login, "PLAIN", b"\0guest\0wrong");
-        assert_eq!(came, Instead::Gone(vec![]));
+        let received = start_ok(ctx, &login, "PLAIN", b"\0guest\0wrong");
+        assert_eq!(received, Instead::Gone(vec![]));
     });
 }
 
 // rabbitmq: a mechanism that was not offered
 #[test]
-fn an_unknown_mechanism_ends_the_socket_silently() {
+fn an_unknown_mechanism_closes_the_socket_silently() {
     conformance(|ctx| {
-        let came = start_ok(ctx, &Login::default(), "GSSAPI", b"whatever");
-        assert_eq!(came, Instead::Gone(vec![]));
+        let received = start_ok(ctx, &Login::default(), "GSSAPI", b"whatever");
+        assert_eq!(received, Instead::Gone(vec![]));
     });
 }
 
 // rabbitmq: PLAIN takes no authorization identity.
 #[test]
-fn plain_with_an_authorization_identity_ends_the_socket_silently() {
+fn plain_with_an_authorization_identity_closes_the_socket_silently() {
     conformance(|ctx| {
-        let came = start_ok(ctx, &Login::default(), "PLAIN", b"admin\0guest\0guest");
-        assert_eq!(came, Instead::Gone(vec![]));
+        let received = start_ok(ctx, &Login::default(), "PLAIN", b"admin\0guest\0guest");
+        assert_eq!(received, Instead::Gone(vec![]));
     });
 }
 
-// rabbitmq: PLAIN is two fields and no more.
+// rabbitmq: a PLAIN response has exactly two fields.
 #[test]
-fn plain_with_more_fields_than_two_ends_the_socket_silently() {
+fn plain_with_more_fields_than_two_closes_the_socket_silently() {
     conformance(|ctx| {
-        let came = start_ok(ctx, &Login::default(), "PLAIN", b"\0guest\0guest\0more");
-        assert_eq!(came, Instead::Gone(vec![]));
+        let received = start_ok(ctx, &Login::default(), "PLAIN", b"\0guest\0guest\0more");
+        assert_eq!(received, Instead::Gone(vec![]));
     });
 }

@@ -1,4 +1,4 @@
-//! Class connection: header, handshake, log-in, tuning, heartbeats, frames and the end.
+//! Class connection: protocol header, handshake, login, tuning, heartbeats, frames and closing.
 
 mod close;
 mod content;

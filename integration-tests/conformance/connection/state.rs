@@ -34,7 +34,7 @@ fn closing_an_unopened_channel_closes_with_504() {
     });
 }
 
-// amqp 1.5.2.5: a closed channel is an unopened one.
+// amqp 1.5.2.5: a closed channel behaves like one that was never opened.
 #[test]
 fn a_method_on_a_closed_channel_closes_with_504() {
     conformance(|ctx| {
@@ -88,7 +88,7 @@ fn a_method_that_only_servers_send_closes_with_503() {
     });
 }
 
-// rabbitmq: an answer to a question that nobody asked
+// rabbitmq: a reply without a request
 #[test]
 fn an_unsolicited_channel_close_ok_closes_with_503() {
     conformance(|ctx| {
@@ -98,7 +98,7 @@ fn an_unsolicited_channel_close_ok_closes_with_503() {
     });
 }
 
-// rabbitmq: an answer to a question that nobody asked
+// rabbitmq: a reply without a request
 #[test]
 fn an_unsolicited_flow_ok_closes_with_503() {
     conformance(|ctx| {
@@ -108,7 +108,7 @@ fn an_unsolicited_flow_ok_closes_with_503() {
     });
 }
 
-// amqp 4.2.6: an error of one connection is nothing to another.
+// amqp 4.2.6: an error on one connection does not affect others.
 #[test]
 fn an_error_of_one_connection_leaves_others_alone() {
     conformance(|ctx| {
@@ -118,7 +118,7 @@ fn an_error_of_one_connection_leaves_others_alone() {
     });
 }
 
-// amqp 1.5.2.5: a number is taken until its close-ok has come.
+// amqp 1.5.2.5: a channel number is in use until its close-ok arrives.
 #[test]
 fn opening_a_channel_before_its_close_ok_closes_with_504() {
     conformance(|ctx| {
@@ -132,7 +132,7 @@ fn opening_a_channel_before_its_close_ok_closes_with_504() {
     });
 }
 
-/// A connection whose terms are settled and that is not open.
+/// Returns a connection that has sent tune-ok but not connection.open.
 fn opening(ctx: &TestContext) -> Connection {
     let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(&Login::default());
@@ -140,9 +140,9 @@ fn opening(ctx: &TestContext) -> Connection {
     connection
 }
 
-// rabbitmq: who is known is told what was wrong.
+// rabbitmq: an authenticated client gets a close that names the error.
 #[test]
-fn what_comes_in_place_of_connection_open_is_reported_with_a_close() {
+fn another_method_instead_of_connection_open_gets_a_close() {
     conformance(|ctx| {
         let connection = opening(ctx);
         connection.send(0, &Method::new("connection.close-ok", vec![]));

@@ -6,7 +6,7 @@ use integration_tests::{
     own_broker,
 };
 
-/// A message with `properties` after its way through a queue.
+/// Publishes a message with `properties` to a new queue and returns its delivery.
 fn relayed(ctx: &TestContext, properties: Properties) -> Delivery {
     let channel = ctx.channel();
     let queue = ctx.queue("relay");
@@ -20,9 +20,9 @@ fn relayed_by(channel: &Channel, queue: &str, properties: Properties) -> Deliver
     channel.get_soon(queue)
 }
 
-// amqp 4.2.5.5, rabbitmq: every type that comes back as it went
+// amqp 4.2.5.5, rabbitmq: the field types that are delivered unchanged
 #[test]
-fn every_field_type_comes_back_as_it_went() {
+fn every_field_type_is_preserved() {
     conformance(|ctx| {
         let nested = Table::default().with("z", 1).with("a", Value::Void);
         let headers = Table::default()
@@ -54,21 +54,21 @@ fn every_field_type_comes_back_as_it_went() {
     });
 }
 
-// rabbitmq: `L`, which Python's clients write and few others read, is handed on as `l`.
+// rabbitmq: `L`, which Python's clients write and few others read, is delivered as `l`.
 #[test]
 fn a_long_long_comes_back_in_the_type_that_every_client_reads() {
     conformance(|ctx| {
         let sent = Value::L64(1_760_000_000_000);
-        let handed_on = Value::I64(1_760_000_000_000);
+        let delivered = Value::I64(1_760_000_000_000);
         let properties = Properties::default()
             .header("n", sent.clone())
             .header("of", vec![sent.clone()])
             .header("in", Table::default().with("n", sent));
         let headers = relayed(ctx, properties).properties.headers;
         let expected = Table::default()
-            .with("n", handed_on.clone())
-            .with("of", vec![handed_on.clone()])
-            .with("in", Table::default().with("n", handed_on));
+            .with("n", delivered.clone())
+            .with("of", vec![delivered.clone()])
+            .with("in", Table::default().with("n", delivered));
         let headers = headers.unwrap_or_default();
         for name in ["n", "of", "in"] {
             assert_eq!(headers.get(name), expected.get(name));
@@ -76,19 +76,19 @@ fn a_long_long_comes_back_in_the_type_that_every_client_reads() {
     });
 }
 
-// amqp 4.2.5.3: long strings hold any octets.
+// amqp 4.2.5.3: long strings may hold any bytes.
 #[test]
-fn a_long_string_that_is_not_utf_8_comes_back_as_it_went() {
+fn a_long_string_that_is_not_utf_8_is_preserved() {
     conformance(|ctx| {
-        let octets = Value::Text(vec![0xFF, 0x00, 0xFE]);
-        let delivery = relayed(ctx, Properties::default().header("raw", octets.clone()));
-        assert_eq!(delivery.properties.get("raw"), Some(&octets));
+        let bytes = Value::Text(vec![0xFF, 0x00, 0xFE]);
+        let delivery = relayed(ctx, Properties::default().header("raw", bytes.clone()));
+        assert_eq!(delivery.properties.get("raw"), Some(&bytes));
     });
 }
 
-// amqp 1.8.1: all properties are the application's.
+// amqp 1.8.1: properties belong to the application, so the broker does not change them.
 #[test]
-fn all_properties_come_back_as_they_went() {
+fn all_properties_are_preserved() {
     conformance(|ctx| {
         let text = |text: &str| Some(text.to_owned());
         let properties = Properties {
@@ -132,9 +132,9 @@ fn empty_headers_come_back_as_empty_headers() {
     });
 }
 
-// rabbitmq: a delivery mode that means nothing is relayed.
+// rabbitmq: an undefined delivery mode is relayed.
 #[test]
-fn an_odd_delivery_mode_comes_back_as_it_went() {
+fn an_undefined_delivery_mode_is_preserved() {
     conformance(|ctx| {
         let properties = Properties {
             delivery_mode: Some(7),
@@ -144,9 +144,9 @@ fn an_odd_delivery_mode_comes_back_as_it_went() {
     });
 }
 
-// rabbitmq: priorities are delivered as published, whatever the queue makes of them.
+// rabbitmq: the priority is delivered as published, even if the queue does not support it.
 #[test]
-fn a_priority_comes_back_as_it_went() {
+fn a_priority_is_preserved() {
     conformance(|ctx| {
         let properties = Properties::default().priority(255);
         assert_eq!(relayed(ctx, properties.clone()).properties, properties);
@@ -169,9 +169,9 @@ fn many_headers_come_back_complete() {
     });
 }
 
-// amqp 4.2.5.5: names are up to 255 octets of UTF-8.
+// amqp 4.2.5.5: names are up to 255 bytes of UTF-8.
 #[test]
-fn a_long_header_name_comes_back_as_it_went() {
+fn a_long_header_name_is_preserved() {
     conformance(|ctx| {
         let name = "ä".repeat(127);
         let properties = Properties::default().header(&name, 1);
@@ -179,9 +179,9 @@ fn a_long_header_name_comes_back_as_it_went() {
     });
 }
 
-// rabbitmq: the same in a quorum queue
+// rabbitmq: quorum queues preserve properties too.
 #[test]
-fn a_quorum_queue_relays_properties_as_they_came() {
+fn a_quorum_queue_preserves_properties() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let queue = ctx.queue("relay");

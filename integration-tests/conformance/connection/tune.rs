@@ -6,9 +6,9 @@ use integration_tests::{
     Close, Connection, Login, Publication, QueueSpec, TestContext, conformance,
 };
 
-/// Sends a tune-ok that the broker must not take, and hears why.
+/// Sends a tune-ok modified by `change`, and asserts that the broker refuses it with `why`.
 #[track_caller]
-fn refuses(ctx: &TestContext, change: impl Fn(Tune) -> Tune, why: &str) {
+fn expect_refused(ctx: &TestContext, change: impl Fn(Tune) -> Tune, why: &str) {
     let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(&Login::default());
     connection.send(0, &change(tune).accept());
@@ -32,12 +32,12 @@ fn tune_offers_rabbitmqs_defaults() {
     });
 }
 
-// amqp 4.2.3: the least frame_max is 4096.
+// amqp 4.2.3: the minimum frame_max is 4096.
 #[test]
 fn a_frame_max_below_4096_closes_with_530() {
     conformance(|ctx| {
         let why = "frame_max = 4095 is lower than the minimum allowed value (4096)";
-        refuses(
+        expect_refused(
             ctx,
             |tune| Tune {
                 frame_max: 4095,
@@ -53,7 +53,7 @@ fn a_frame_max_below_4096_closes_with_530() {
 fn a_frame_max_above_the_offer_closes_with_530() {
     conformance(|ctx| {
         let why = "frame_max = 131073 is higher than the maximum allowed value (131072)";
-        refuses(
+        expect_refused(
             ctx,
             |tune| Tune {
                 frame_max: 131_073,
@@ -64,12 +64,12 @@ fn a_frame_max_above_the_offer_closes_with_530() {
     });
 }
 
-// rabbitmq: no limit is more than the offer.
+// rabbitmq: 0 means unlimited, which exceeds the offer.
 #[test]
 fn a_frame_max_without_limit_closes_with_530() {
     conformance(|ctx| {
         let why = "frame_max = 0 (no limit) is higher than the maximum allowed value (131072)";
-        refuses(
+        expect_refused(
             ctx,
             |tune| Tune {
                 frame_max: 0,
@@ -80,12 +80,12 @@ fn a_frame_max_without_limit_closes_with_530() {
     });
 }
 
-// rabbitmq: no limit is more than the offer.
+// rabbitmq: 0 means unlimited, which exceeds the offer.
 #[test]
 fn a_channel_max_without_limit_closes_with_530() {
     conformance(|ctx| {
         let why = "channel_max = 0 (no limit) is higher than the maximum allowed value (2047)";
-        refuses(
+        expect_refused(
             ctx,
             |tune| Tune {
                 channel_max: 0,
@@ -101,7 +101,7 @@ fn a_channel_max_without_limit_closes_with_530() {
 fn a_channel_max_above_the_offer_closes_with_530() {
     conformance(|ctx| {
         let why = "channel_max = 2048 is higher than the maximum allowed value (2047)";
-        refuses(
+        expect_refused(
             ctx,
             |tune| Tune {
                 channel_max: 2048,
@@ -112,21 +112,21 @@ fn a_channel_max_above_the_offer_closes_with_530() {
     });
 }
 
-// amqp 4.2.3: frames of 4096 octets are enough for everything.
+// amqp 4.2.3: a frame_max of 4096 bytes must work.
 #[test]
-fn a_connection_of_the_least_frame_size_works() {
-    conformance(|ctx| passes_a_body_in_frames_of(ctx, 4096));
+fn a_connection_with_the_minimum_frame_size_works() {
+    conformance(|ctx| expect_round_trip(ctx, 4096));
 }
 
-// rabbitmq: frames of 8192 octets are enough for everything.
+// rabbitmq: a frame_max of 8192 bytes must work.
 #[test]
 fn a_connection_of_a_small_frame_size_works() {
-    conformance(|ctx| passes_a_body_in_frames_of(ctx, 8192));
+    conformance(|ctx| expect_round_trip(ctx, 8192));
 }
 
-/// Passes a body larger than a frame, both ways.
+/// Publishes and gets a body that is larger than one frame.
 #[track_caller]
-fn passes_a_body_in_frames_of(ctx: &TestContext, frame_max: u32) {
+fn expect_round_trip(ctx: &TestContext, frame_max: u32) {
     let login = Login {
         frame_max: Some(frame_max),
         ..Login::default()
@@ -163,9 +163,9 @@ fn channel_max_limits_how_many_channels_are_open_at_once() {
     });
 }
 
-// amqp 4.2.3: a body is cut at the agreed frame size, envelope included.
+// amqp 4.2.3: a body is split at the negotiated frame size, which includes the frame overhead.
 #[test]
-fn deliveries_are_cut_at_the_agreed_frame_size() {
+fn deliveries_are_split_at_the_negotiated_frame_size() {
     conformance(|ctx| {
         let login = Login {
             frame_max: Some(8192),
@@ -185,7 +185,7 @@ fn deliveries_are_cut_at_the_agreed_frame_size() {
     });
 }
 
-// amqp 4.2.3: each side keeps to the one size that both agreed on.
+// amqp 4.2.3: each connection uses its own negotiated frame size.
 #[test]
 fn a_message_passes_between_connections_of_different_frame_sizes() {
     conformance(|ctx| {
@@ -206,7 +206,7 @@ fn a_message_passes_between_connections_of_different_frame_sizes() {
     });
 }
 
-// rabbitmq: a publisher may cut its body wherever it likes.
+// rabbitmq: a publisher may split its body anywhere.
 #[test]
 fn a_body_may_come_in_frames_of_one_byte() {
     conformance(|ctx| {
@@ -214,8 +214,8 @@ fn a_body_may_come_in_frames_of_one_byte() {
         let queue = ctx.queue("crumbs");
         channel.declare(&QueueSpec::durable(&queue));
         let publication = Publication::to_queue(&queue, "crumbs");
-        let octets = integration_tests::connection::encode_publish(1, &publication, 9);
-        channel.connection().send_bytes(&octets);
+        let bytes = integration_tests::connection::encode_publish(1, &publication, 9);
+        channel.connection().send_bytes(&bytes);
         assert_eq!(channel.get_soon(&queue).text(), "crumbs");
     });
 }

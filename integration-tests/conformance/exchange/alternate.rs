@@ -1,11 +1,11 @@
-//! Alternate exchanges: a second chance for messages without a route.
+//! Alternate exchanges, which receive the messages that an exchange cannot route.
 
 use integration_tests::{Channel, ExchangeSpec, Publication, TestContext, conformance};
 
 use super::{queue, send};
 
 /// A direct exchange with a fanout exchange as its alternate, and a queue bound to the latter.
-fn pair(ctx: &TestContext) -> (Channel, String, String, String) {
+fn with_alternate(ctx: &TestContext) -> (Channel, String, String, String) {
     let channel = ctx.channel();
     let (main, alternate) = (ctx.exchange("main"), ctx.exchange("alternate"));
     let spec = ExchangeSpec::durable(&main, "direct").argument("alternate-exchange", &alternate);
@@ -20,7 +20,7 @@ fn pair(ctx: &TestContext) -> (Channel, String, String, String) {
 #[test]
 fn a_message_without_a_route_goes_to_the_alternate_exchange() {
     conformance(|ctx| {
-        let (channel, main, _, caught) = pair(ctx);
+        let (channel, main, _, caught) = with_alternate(ctx);
         send(&channel, &main, "nowhere");
         let delivery = channel.get_soon(&caught);
         assert_eq!(
@@ -34,7 +34,7 @@ fn a_message_without_a_route_goes_to_the_alternate_exchange() {
 #[test]
 fn a_message_with_a_route_does_not_go_to_the_alternate_exchange() {
     conformance(|ctx| {
-        let (channel, main, _, caught) = pair(ctx);
+        let (channel, main, _, caught) = with_alternate(ctx);
         let wanted = queue(ctx, &channel, "wanted");
         channel.bind(&wanted, &main, "k");
         send(&channel, &main, "k");
@@ -43,11 +43,11 @@ fn a_message_with_a_route_does_not_go_to_the_alternate_exchange() {
     });
 }
 
-// rabbitmq: what the alternate exchange takes is routed.
+// rabbitmq: a message that the alternate exchange routes counts as routed.
 #[test]
-fn a_mandatory_message_that_the_alternate_exchange_takes_is_not_returned() {
+fn a_mandatory_message_routed_by_the_alternate_exchange_is_not_returned() {
     conformance(|ctx| {
-        let (channel, main, _, caught) = pair(ctx);
+        let (channel, main, _, caught) = with_alternate(ctx);
         let publication = Publication::new(&main, "nowhere", "body").mandatory();
         assert!(channel.publish_confirmed(&publication));
         channel.connection().expect_quiet();
@@ -57,9 +57,9 @@ fn a_mandatory_message_that_the_alternate_exchange_takes_is_not_returned() {
 
 // rabbitmq: if the alternate exchange finds nothing either, the message is unroutable.
 #[test]
-fn a_mandatory_message_that_nobody_takes_is_returned() {
+fn a_mandatory_message_that_neither_exchange_routes_is_returned() {
     conformance(|ctx| {
-        let (channel, main, alternate, caught) = pair(ctx);
+        let (channel, main, alternate, caught) = with_alternate(ctx);
         channel.unbind(&caught, &alternate, "");
         channel.publish(&Publication::new(&main, "nowhere", "body").mandatory());
         assert_eq!(channel.expect_return().exchange, main);
@@ -68,7 +68,7 @@ fn a_mandatory_message_that_nobody_takes_is_returned() {
 
 // rabbitmq: the alternate exchange need not exist.
 #[test]
-fn a_missing_alternate_exchange_is_none() {
+fn a_missing_alternate_exchange_is_ignored() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let main = ctx.exchange("main");
@@ -80,9 +80,9 @@ fn a_missing_alternate_exchange_is_none() {
     });
 }
 
-// rabbitmq: alternates of alternates, each exchange once
+// rabbitmq: routing follows a chain of alternate exchanges and visits each once.
 #[test]
-fn a_ring_of_alternate_exchanges_ends() {
+fn a_cycle_of_alternate_exchanges_terminates() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let (one, two) = (ctx.exchange("one"), ctx.exchange("two"));
@@ -96,9 +96,9 @@ fn a_ring_of_alternate_exchanges_ends() {
     });
 }
 
-// rabbitmq: an empty name is no exchange here.
+// rabbitmq: an empty alternate-exchange does not mean the default exchange.
 #[test]
-fn the_default_exchange_is_nobodys_alternate() {
+fn the_default_exchange_cannot_be_an_alternate() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let main = ctx.exchange("main");

@@ -30,9 +30,9 @@ fn binding_a_missing_queue_closes_the_channel_with_404() {
     });
 }
 
-// rabbitmq: the default exchange binds every queue by itself and nothing else.
+// rabbitmq: the default exchange has only its implicit binding to each queue.
 #[test]
-fn the_default_exchange_takes_no_bindings() {
+fn binding_to_the_default_exchange_is_refused() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let queue = queue(ctx, &channel, "lone");
@@ -44,7 +44,7 @@ fn the_default_exchange_takes_no_bindings() {
 
 // rabbitmq: the default exchange's bindings cannot be taken away.
 #[test]
-fn the_default_exchange_gives_no_bindings_up() {
+fn unbinding_from_the_default_exchange_is_refused() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let queue = queue(ctx, &channel, "lone");
@@ -54,7 +54,7 @@ fn the_default_exchange_gives_no_bindings_up() {
     });
 }
 
-// amqp 1.7.2.3: binding twice is binding once.
+// amqp 1.7.2.3: binding is idempotent.
 #[test]
 fn a_repeated_binding_counts_once() {
     conformance(|ctx| {
@@ -86,7 +86,7 @@ fn a_message_comes_once_however_many_bindings_match() {
 
 // rabbitmq: bindings that differ in their arguments are different bindings.
 #[test]
-fn bindings_that_differ_in_arguments_are_taken_away_one_by_one() {
+fn bindings_that_differ_in_arguments_are_removed_one_by_one() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "direct");
         let queue = queue(ctx, &channel, "arguments");
@@ -104,7 +104,7 @@ fn bindings_that_differ_in_arguments_are_taken_away_one_by_one() {
 
 // rabbitmq: unbinding what is not there succeeds.
 #[test]
-fn unbinding_what_is_missing_is_fine() {
+fn unbinding_what_is_missing_succeeds() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "direct");
         let queue = queue(ctx, &channel, "lone");
@@ -138,9 +138,9 @@ fn a_message_passes_from_exchange_to_exchange() {
     });
 }
 
-// rabbitmq: exchange.unbind ends it, and unbind-ok has its own odd number.
+// rabbitmq: exchange.unbind removes the binding; unbind-ok has an irregular method id.
 #[test]
-fn unbinding_exchanges_ends_the_passage() {
+fn unbinding_exchanges_stops_routing() {
     conformance(|ctx| {
         let (channel, source) = exchange(ctx, "direct");
         let destination = ctx.exchange("fanout");
@@ -154,9 +154,9 @@ fn unbinding_exchanges_ends_the_passage() {
     });
 }
 
-// rabbitmq: rings of exchanges do no harm.
+// rabbitmq: cycles of exchange bindings are allowed.
 #[test]
-fn a_ring_of_exchanges_delivers_once() {
+fn a_cycle_of_exchanges_delivers_once() {
     conformance(|ctx| {
         let (channel, first) = exchange(ctx, "fanout");
         let second = ctx.exchange("second");
@@ -171,7 +171,7 @@ fn a_ring_of_exchanges_delivers_once() {
     });
 }
 
-// rabbitmq: both ends must be there; the source is looked at first.
+// rabbitmq: both exchanges must exist; the source is checked first.
 #[test]
 fn binding_missing_exchanges_names_the_source_first() {
     conformance(|ctx| {
@@ -183,7 +183,7 @@ fn binding_missing_exchanges_names_the_source_first() {
     });
 }
 
-// amqp 1.7.2.3: no queue and no key mean the last queue and its name.
+// amqp 1.7.2.3: an empty queue name and key mean the last declared queue and its name.
 #[test]
 fn an_empty_queue_and_key_bind_the_last_queue_under_its_name() {
     conformance(|ctx| {
@@ -195,7 +195,7 @@ fn an_empty_queue_and_key_bind_the_last_queue_under_its_name() {
     });
 }
 
-// amqp 1.7.2.3: no queue means the last one declared on the channel.
+// amqp 1.7.2.3: an empty queue name means the last queue declared on the channel.
 #[test]
 fn an_empty_queue_name_without_a_last_queue_closes_the_channel_with_404() {
     conformance(|ctx| {
@@ -206,9 +206,9 @@ fn an_empty_queue_name_without_a_last_queue_closes_the_channel_with_404() {
     });
 }
 
-// rabbitmq: a lock is looked at only when there is a binding to take away.
+// rabbitmq: exclusive ownership is checked only if the binding exists.
 #[test]
-fn unbinding_what_is_not_bound_is_fine_for_another_connections_queue() {
+fn removing_a_missing_binding_of_a_locked_queue_succeeds() {
     conformance(|ctx| {
         let owner = ctx.channel();
         let queue = ctx.queue("locked");

@@ -5,7 +5,7 @@ use integration_tests::{Channel, Close, Properties, Publication, TestContext, Va
 use super::{exchange, queue};
 
 /// Three queues bound under their own names to a direct exchange.
-fn three(ctx: &TestContext) -> (Channel, String, [String; 3]) {
+fn three_queues(ctx: &TestContext) -> (Channel, String, [String; 3]) {
     let (channel, exchange) = exchange(ctx, "direct");
     let queues = ["to", "cc", "bcc"].map(|stem| queue(ctx, &channel, stem));
     queues
@@ -23,7 +23,7 @@ fn keys(keys: &[&str]) -> Value {
 #[test]
 fn cc_and_bcc_get_copies_and_only_bcc_is_hidden() {
     conformance(|ctx| {
-        let (channel, exchange, [to, cc, bcc]) = three(ctx);
+        let (channel, exchange, [to, cc, bcc]) = three_queues(ctx);
         let properties = Properties::default()
             .header("CC", keys(&[&cc]))
             .header("BCC", keys(&[&bcc]));
@@ -38,11 +38,11 @@ fn cc_and_bcc_get_copies_and_only_bcc_is_hidden() {
     });
 }
 
-// rabbitmq: one copy a queue
+// rabbitmq: one copy per queue
 #[test]
 fn a_queue_named_twice_gets_one_copy() {
     conformance(|ctx| {
-        let (channel, exchange, [to, cc, _]) = three(ctx);
+        let (channel, exchange, [to, cc, _]) = three_queues(ctx);
         let properties = Properties::default().header("CC", keys(&[&cc, &to, &cc]));
         let publication = Publication::new(&exchange, &to, "body").with(properties);
         assert!(channel.publish_confirmed(&publication));
@@ -53,9 +53,9 @@ fn a_queue_named_twice_gets_one_copy() {
 
 // rabbitmq: CC works with the default exchange.
 #[test]
-fn the_default_exchange_copies_too() {
+fn the_default_exchange_routes_by_cc() {
     conformance(|ctx| {
-        let (channel, _, [to, cc, _]) = three(ctx);
+        let (channel, _, [to, cc, _]) = three_queues(ctx);
         let properties = Properties::default().header("CC", keys(&[&cc]));
         let publication = Publication::to_queue(&to, "body").with(properties);
         assert!(channel.publish_confirmed(&publication));
@@ -63,11 +63,11 @@ fn the_default_exchange_copies_too() {
     });
 }
 
-// rabbitmq: text
+// rabbitmq: reply text
 #[test]
-fn a_cc_header_that_is_no_array_closes_the_channel_with_406() {
+fn a_cc_header_that_is_not_an_array_closes_the_channel_with_406() {
     conformance(|ctx| {
-        let (channel, exchange, [to, cc, _]) = three(ctx);
+        let (channel, exchange, [to, cc, _]) = three_queues(ctx);
         let properties = Properties::default().header("CC", cc.as_str());
         channel.publish(&Publication::new(&exchange, &to, "body").with(properties));
         let text = "PRECONDITION_FAILED - invalid message: \
@@ -79,11 +79,11 @@ fn a_cc_header_that_is_no_array_closes_the_channel_with_406() {
     });
 }
 
-// rabbitmq: elements that are no text are skipped.
+// rabbitmq: elements that are not strings are skipped.
 #[test]
-fn elements_that_are_no_text_are_skipped() {
+fn non_string_cc_elements_are_skipped() {
     conformance(|ctx| {
-        let (channel, exchange, [to, cc, _]) = three(ctx);
+        let (channel, exchange, [to, cc, _]) = three_queues(ctx);
         let elements = Value::Array(vec![Value::I32(5), Value::from(cc.as_str())]);
         let properties = Properties::default().header("CC", elements);
         let publication = Publication::new(&exchange, &to, "body").with(properties);
@@ -92,11 +92,11 @@ fn elements_that_are_no_text_are_skipped() {
     });
 }
 
-// rabbitmq: a message that comes back has lost its blind copies.
+// rabbitmq: BCC is removed from a returned message.
 #[test]
-fn a_returned_message_does_not_show_its_blind_copies() {
+fn a_returned_message_has_no_bcc_header() {
     conformance(|ctx| {
-        let (channel, exchange, _) = three(ctx);
+        let (channel, exchange, _) = three_queues(ctx);
         let properties = Properties::default()
             .header("CC", keys(&["nowhere"]))
             .header("BCC", keys(&["no place"]));

@@ -3,7 +3,7 @@
 use integration_tests::request::exchange_declare;
 use integration_tests::{Close, ExchangeSpec, TestContext, conformance};
 
-/// The close that answers a declare.
+/// Sends a declare that must fail, and returns the close.
 fn refused(ctx: &TestContext, spec: &ExchangeSpec) -> Close {
     ctx.channel().refused(&exchange_declare(spec))
 }
@@ -13,7 +13,7 @@ fn close(code: u16, text: impl Into<String>) -> Close {
     Close::channel(code, text, "exchange.declare")
 }
 
-/// The close that says that `what` differs from the exchange that is there.
+/// The close expected when property `what` differs from that of the existing exchange.
 fn inequivalent(exchange: &str, what: &str, received: &str, current: &str) -> Close {
     let text = format!(
         "PRECONDITION_FAILED - inequivalent arg '{what}' for exchange '{exchange}' in vhost '/': \
@@ -24,7 +24,7 @@ fn inequivalent(exchange: &str, what: &str, received: &str, current: &str) -> Cl
 
 // amqp 1.6.2.1
 #[test]
-fn declaring_again_with_the_same_properties_is_fine() {
+fn declaring_again_with_the_same_properties_succeeds() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let exchange = ctx.exchange("same");
@@ -34,7 +34,7 @@ fn declaring_again_with_the_same_properties_is_fine() {
     });
 }
 
-// amqp 1.6.2.1, rabbitmq: text
+// amqp 1.6.2.1, rabbitmq: reply text
 #[test]
 fn another_type_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -46,7 +46,7 @@ fn another_type_closes_the_channel_with_406() {
     });
 }
 
-// amqp 1.6.2.1, rabbitmq: text
+// amqp 1.6.2.1, rabbitmq: reply text
 #[test]
 fn another_durability_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -58,7 +58,7 @@ fn another_durability_closes_the_channel_with_406() {
     });
 }
 
-// amqp 1.6.2.1, rabbitmq: text
+// amqp 1.6.2.1, rabbitmq: reply text
 #[test]
 fn another_auto_delete_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -76,7 +76,7 @@ fn another_auto_delete_closes_the_channel_with_406() {
     });
 }
 
-// amqp 1.6.2.1, rabbitmq: text
+// amqp 1.6.2.1, rabbitmq: reply text
 #[test]
 fn another_internal_flag_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -88,7 +88,7 @@ fn another_internal_flag_closes_the_channel_with_406() {
     });
 }
 
-// rabbitmq: arguments that mean nothing are not compared.
+// rabbitmq: unknown arguments are not compared.
 #[test]
 fn unknown_arguments_are_not_compared() {
     conformance(|ctx| {
@@ -110,7 +110,7 @@ fn an_unknown_type_closes_the_channel_with_406() {
     });
 }
 
-// amqp 1.6.2.1: names that begin with amq. are the broker's.
+// amqp 1.6.2.1: names that begin with amq. are reserved.
 #[test]
 fn a_reserved_name_closes_the_channel_with_403() {
     conformance(|ctx| {
@@ -120,9 +120,9 @@ fn a_reserved_name_closes_the_channel_with_403() {
     });
 }
 
-// amqp 1.6.2.1: the broker's own exchanges may be declared as they are.
+// amqp 1.6.2.1: the predeclared exchanges may be redeclared with the same properties.
 #[test]
-fn the_brokers_own_exchanges_are_there() {
+fn the_predeclared_exchanges_exist() {
     conformance(|ctx| {
         let channel = ctx.channel();
         for (name, kind) in [
@@ -137,7 +137,7 @@ fn the_brokers_own_exchanges_are_there() {
     });
 }
 
-// rabbitmq: the default exchange is nobody's to declare.
+// rabbitmq: clients cannot declare the default exchange.
 #[test]
 fn the_default_exchange_cannot_be_declared() {
     conformance(|ctx| {
@@ -147,7 +147,7 @@ fn the_default_exchange_cannot_be_declared() {
     });
 }
 
-// amqp 1.6.2.1: passive only asks.
+// amqp 1.6.2.1: a passive declare creates nothing.
 #[test]
 fn a_passive_declare_of_a_missing_exchange_closes_the_channel_with_404() {
     conformance(|ctx| {
@@ -169,9 +169,9 @@ fn a_passive_declare_does_not_compare() {
     });
 }
 
-// rabbitmq: line ends are taken out of names.
+// rabbitmq: CR and LF are stripped from names.
 #[test]
-fn line_ends_are_taken_out_of_names() {
+fn newlines_are_stripped_from_names() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let exchange = ctx.exchange("line");
@@ -183,7 +183,7 @@ fn line_ends_are_taken_out_of_names() {
 
 // rabbitmq: alternate-exchange is compared and must be text.
 #[test]
-fn an_alternate_exchange_that_is_no_text_closes_the_channel_with_406() {
+fn an_alternate_exchange_that_is_not_a_string_closes_the_channel_with_406() {
     conformance(|ctx| {
         let exchange = ctx.exchange("alternate");
         let spec = ExchangeSpec::durable(&exchange, "direct").argument("alternate-exchange", 5);
@@ -195,9 +195,9 @@ fn an_alternate_exchange_that_is_no_text_closes_the_channel_with_406() {
     });
 }
 
-// amqp 1.6.2.1: names of 255 octets are the longest.
+// amqp 1.6.2.1: a name has at most 255 bytes.
 #[test]
-fn a_name_of_255_bytes_is_taken() {
+fn a_name_of_255_bytes_is_accepted() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let stem = "n".repeat(255 - ctx.name("").len());
@@ -207,9 +207,9 @@ fn a_name_of_255_bytes_is_taken() {
     });
 }
 
-// rabbitmq: text; a type with a dash stands in quotes of its own.
+// rabbitmq: the reply text puts a second pair of quotes around a type that contains a dash.
 #[test]
-fn another_type_than_a_plugins_is_refused_with_its_name_quoted_twice() {
+fn a_type_mismatch_quotes_a_plugin_type_twice() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.exchange("hash");

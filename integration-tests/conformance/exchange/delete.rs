@@ -1,24 +1,24 @@
-//! exchange.delete, and exchanges that go by themselves.
+//! exchange.delete, and auto-delete exchanges.
 
 use integration_tests::request::{exchange_declare, exchange_delete, exchange_delete_if_unused};
 use integration_tests::{Channel, Close, ExchangeSpec, conformance};
 
 use super::{exchange, queue};
 
-/// Whether the exchange is there, seen by a channel of its own.
+/// Returns whether the exchange exists. Uses a separate channel, because a 404 closes it.
 fn exists(channel: &Channel, exchange: &str) -> bool {
-    let asking = channel.connection().channel(999);
-    asking.send(&exchange_declare(&ExchangeSpec::passive(
+    let probe = channel.connection().channel(999);
+    probe.send(&exchange_declare(&ExchangeSpec::passive(
         exchange, "direct",
     )));
-    let patience = integration_tests::connection::TIMEOUT;
-    let came = channel
+    let timeout = integration_tests::connection::TIMEOUT;
+    let received = channel
         .connection()
-        .wait_within(999, &["exchange.declare-ok"], patience);
-    if came.is_ok() {
-        asking.close();
+        .wait_within(999, &["exchange.declare-ok"], timeout);
+    if received.is_ok() {
+        probe.close();
     }
-    came.is_ok()
+    received.is_ok()
 }
 
 // amqp 1.6.2.3
@@ -33,7 +33,7 @@ fn a_deleted_exchange_is_gone() {
 
 // rabbitmq: deleting what is not there succeeds.
 #[test]
-fn deleting_a_missing_exchange_is_fine() {
+fn deleting_a_missing_exchange_succeeds() {
     conformance(|ctx| {
         ctx.channel().call(&exchange_delete(&ctx.name("missing")));
     });
@@ -41,7 +41,7 @@ fn deleting_a_missing_exchange_is_fine() {
 
 // amqp 1.6.2.3: if-unused
 #[test]
-fn a_bound_exchange_is_not_deleted_if_unused() {
+fn if_unused_refuses_to_delete_a_bound_exchange() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "direct");
         let queue = queue(ctx, &channel, "user");
@@ -62,7 +62,7 @@ fn an_exchange_without_bindings_is_deleted_if_unused() {
     });
 }
 
-// rabbitmq: the broker's own exchanges stay.
+// rabbitmq: the predeclared exchanges cannot be deleted.
 #[test]
 fn the_brokers_own_exchanges_cannot_be_deleted() {
     conformance(|ctx| {
@@ -73,7 +73,7 @@ fn the_brokers_own_exchanges_cannot_be_deleted() {
     });
 }
 
-// rabbitmq: the default exchange stays.
+// rabbitmq: the default exchange cannot be deleted.
 #[test]
 fn the_default_exchange_cannot_be_deleted() {
     conformance(|ctx| {
@@ -83,9 +83,9 @@ fn the_default_exchange_cannot_be_deleted() {
     });
 }
 
-// amqp 1.6.2.1: auto-delete goes with the last binding.
+// amqp 1.6.2.1: an auto-delete exchange is deleted with its last binding.
 #[test]
-fn an_auto_delete_exchange_goes_with_its_last_binding() {
+fn an_auto_delete_exchange_is_deleted_with_its_last_binding() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let exchange = ctx.exchange("auto");
@@ -102,7 +102,7 @@ fn an_auto_delete_exchange_goes_with_its_last_binding() {
 
 // rabbitmq: deleting the last bound queue counts as well.
 #[test]
-fn an_auto_delete_exchange_goes_with_its_last_queue() {
+fn an_auto_delete_exchange_is_deleted_with_its_last_queue() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let exchange = ctx.exchange("auto");
@@ -125,9 +125,9 @@ fn an_auto_delete_exchange_that_was_never_bound_stays() {
     });
 }
 
-// rabbitmq: bindings go with their exchange.
+// rabbitmq: deleting an exchange deletes its bindings.
 #[test]
-fn bindings_go_with_their_exchange() {
+fn deleting_an_exchange_deletes_its_bindings() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "fanout");
         let queue = queue(ctx, &channel, "user");

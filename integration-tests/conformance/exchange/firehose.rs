@@ -1,4 +1,4 @@
-//! The firehose: what is published and delivered in a traced vhost is told to `amq.rabbitmq.trace`.
+//! The firehose: publishes and deliveries in a traced vhost are copied to `amq.rabbitmq.trace`.
 
 use integration_tests::request::exchange_bind;
 use integration_tests::{
@@ -9,7 +9,7 @@ use serde_json::json;
 
 const TRACE: &str = "amq.rabbitmq.trace";
 
-/// A vhost of its own that is traced, and a channel that takes the copies.
+/// A new vhost with tracing on. `tap` consumes its trace messages.
 struct Traced {
     vhost: String,
     client: Connection,
@@ -17,8 +17,8 @@ struct Traced {
 }
 
 impl Traced {
-    /// The next copy: its key, its headers and the body.
-    fn copy(&self) -> (String, Table, String) {
+    /// Returns the routing key, headers and body of the next trace message.
+    fn next_trace(&self) -> (String, Table, String) {
         let copy = self.tap.expect_delivery();
         assert_eq!(copy.exchange, TRACE);
         let text = copy.text();
@@ -31,7 +31,7 @@ impl Traced {
     }
 
     fn keys(&self, count: usize) -> Vec<String> {
-        (0..count).map(|_| self.copy().0).collect()
+        (0..count).map(|_| self.next_trace().0).collect()
     }
 }
 
@@ -67,7 +67,7 @@ fn texts(texts: &[&str]) -> Value {
 // rabbitmq: firehose, publish
 #[test]
 fn a_publish_is_traced_with_its_properties_keys_and_queues() {
-    traced("a_publish_is_told", |fixture| {
+    traced("a_publish_is_traced", |fixture| {
         let channel = fixture.client.channel(7);
         channel.declare(&QueueSpec::durable("orders"));
         channel.bind("orders", "amq.direct", "new");
@@ -80,21 +80,21 @@ fn a_publish_is_traced_with_its_properties_keys_and_queues() {
         };
         let properties = properties.header("colour", "red");
         channel.publish(&Publication::new("amq.direct", "new", "body").with(properties));
-        let (key, shown, text) = fixture.copy();
+        let (key, trace, text) = fixture.next_trace();
         assert_eq!(
             (key.as_str(), text.as_str()),
             ("publish.amq.direct", "body")
         );
-        assert_eq!(shown.get("exchange_name"), Some(&Value::from("amq.direct")));
-        assert_eq!(shown.get("routing_keys"), Some(&texts(&["new"])));
-        assert_eq!(shown.get("routed_queues"), Some(&texts(&["orders"])));
-        assert_eq!(shown.get("user"), Some(&Value::from("guest")));
-        assert_eq!(shown.get("channel"), Some(&Value::I32(7)));
-        for word in ["node", "connection", "vhost"] {
-            assert!(matches!(shown.get(word), Some(Value::Text(text)) if !text.is_empty()));
+        assert_eq!(trace.get("exchange_name"), Some(&Value::from("amq.direct")));
+        assert_eq!(trace.get("routing_keys"), Some(&texts(&["new"])));
+        assert_eq!(trace.get("routed_queues"), Some(&texts(&["orders"])));
+        assert_eq!(trace.get("user"), Some(&Value::from("guest")));
+        assert_eq!(trace.get("channel"), Some(&Value::I32(7)));
+        for header in ["node", "connection", "vhost"] {
+            assert!(matches!(trace.get(header), Some(Value::Text(text)) if !text.is_empty()));
         }
-        let Some(Value::Table(properties)) = shown.get("properties") else {
-            panic!("expected the properties; came: {shown:?}");
+        let Some(Value::Table(properties)) = trace.get("properties") else {
+            panic!("expected the properties; got: {trace:?}");
         };
         let headers = Table::default().with("colour", "red");
         let wanted = Table::default()
@@ -109,8 +109,8 @@ fn a_publish_is_traced_with_its_properties_keys_and_queues() {
 
 // rabbitmq: firehose, deliver
 #[test]
-fn what_is_delivered_or_taken_is_traced_with_its_queue() {
-    traced("what_is_delivered_is_told", |fixture| {
+fn deliveries_and_gets_are_traced_with_their_queue() {
+    traced("deliveries_are_traced", |fixture| {
         let channel = fixture.client.channel(1);
         channel.declare(&QueueSpec::durable("orders"));
         channel.put("orders", "body");
@@ -118,18 +118,18 @@ fn what_is_delivered_or_taken_is_traced_with_its_queue() {
         channel.requeue(&taken);
         channel.consume(&ConsumerSpec::of("orders").no_ack());
         channel.expect_delivery();
-        assert_eq!(fixture.copy().0, "publish.");
+        assert_eq!(fixture.next_trace().0, "publish.");
         for redelivered in [0, 1] {
-            let (key, shown, text) = fixture.copy();
+            let (key, trace, text) = fixture.next_trace();
             assert_eq!((key.as_str(), text.as_str()), ("deliver.orders", "body"));
-            assert_eq!(shown.get("redelivered"), Some(&Value::I32(redelivered)));
-            assert_eq!(shown.get("routing_keys"), Some(&texts(&["orders"])));
-            assert_eq!(shown.get("routed_queues"), None);
+            assert_eq!(trace.get("redelivered"), Some(&Value::I32(redelivered)));
+            assert_eq!(trace.get("routing_keys"), Some(&texts(&["orders"])));
+            assert_eq!(trace.get("routed_queues"), None);
         }
     });
 }
 
-// rabbitmq: quorum queues deliver on another way.
+// rabbitmq: quorum queues deliver through a different code path.
 #[test]
 fn deliveries_of_quorum_queues_are_traced() {
     traced("deliveries_of_quorum_queues_are_traced", |fixture| {
@@ -142,52 +142,52 @@ fn deliveries_of_quorum_queues_are_traced() {
     });
 }
 
-// rabbitmq: what has no route is published all the same.
+// rabbitmq: an unroutable message still counts as published.
 #[test]
 fn a_publish_without_a_route_is_traced() {
     traced("a_publish_without_a_route_is_traced", |fixture| {
         let channel = fixture.client.channel(1);
         channel.publish(&Publication::new("amq.fanout", "nowhere", "body"));
-        let (key, shown, _) = fixture.copy();
+        let (key, trace, _) = fixture.next_trace();
         assert_eq!(key, "publish.amq.fanout");
-        assert_eq!(shown.get("routed_queues"), Some(&Value::Array(Vec::new())));
+        assert_eq!(trace.get("routed_queues"), Some(&Value::Array(Vec::new())));
     });
 }
 
 // rabbitmq: sender-selected distribution
 #[test]
-fn copied_keys_are_traced_and_blind_ones_are_not_among_the_headers() {
-    traced("copied_keys_are_told", |fixture| {
+fn cc_and_bcc_keys_are_traced_but_the_bcc_header_is_not() {
+    traced("cc_and_bcc_keys_are_traced", |fixture| {
         let channel = fixture.client.channel(1);
         let properties = Properties::default()
             .header("CC", texts(&["cc"]))
             .header("BCC", texts(&["bcc"]));
         channel.publish(&Publication::new("amq.fanout", "to", "body").with(properties));
-        let (_, shown, _) = fixture.copy();
+        let (_, trace, _) = fixture.next_trace();
         assert_eq!(
-            shown.get("routing_keys"),
+            trace.get("routing_keys"),
             Some(&texts(&["to", "cc", "bcc"]))
         );
-        let Some(Value::Table(properties)) = shown.get("properties") else {
-            panic!("expected the properties; came: {shown:?}");
+        let Some(Value::Table(properties)) = trace.get("properties") else {
+            panic!("expected the properties; got: {trace:?}");
         };
         let headers = Table::default().with("CC", texts(&["cc"]));
         assert_eq!(properties.get("headers"), Some(&Value::Table(headers)));
     });
 }
 
-// rabbitmq: told when it comes
+// rabbitmq: a publish is traced when it arrives.
 #[test]
 fn a_publish_of_a_transaction_is_traced_before_the_commit() {
-    traced("a_publish_of_a_transaction_is_told", |fixture| {
+    traced("a_publish_of_a_transaction_is_traced", |fixture| {
         let channel = fixture.client.channel(1);
         channel.call(&Method::new("tx.select", vec![]));
         channel.publish(&Publication::new("amq.fanout", "", "body"));
-        assert_eq!(fixture.copy().0, "publish.amq.fanout");
+        assert_eq!(fixture.next_trace().0, "publish.amq.fanout");
     });
 }
 
-// rabbitmq: direct replies pass no queue and are told.
+// rabbitmq: direct replies are traced although they bypass queues.
 #[test]
 fn direct_replies_are_traced() {
     traced("direct_replies_are_traced", |fixture| {
@@ -210,10 +210,10 @@ fn direct_replies_are_traced() {
     });
 }
 
-// rabbitmq: internal
+// rabbitmq: the trace exchange is internal.
 #[test]
-fn clients_cannot_publish_copies() {
-    traced("clients_cannot_publish_copies", |fixture| {
+fn clients_cannot_publish_traces() {
+    traced("clients_cannot_publish_traces", |fixture| {
         let channel = fixture.client.channel(1);
         channel.publish(&Publication::new(TRACE, "publish.x", "forged"));
         let vhost = &fixture.vhost;
@@ -225,10 +225,10 @@ fn clients_cannot_publish_copies() {
     });
 }
 
-// Copies go on to other exchanges and are no messages to be told themselves.
+// Trace messages follow exchange bindings, and are not traced themselves.
 #[test]
-fn copies_pass_on_to_other_exchanges_and_are_not_traced_again() {
-    traced("copies_pass_on", |fixture| {
+fn traces_follow_exchange_bindings_and_are_not_traced_again() {
+    traced("traces_follow_exchange_bindings", |fixture| {
         let channel = fixture.client.channel(1);
         channel.declare_exchange(&ExchangeSpec::durable("further", "fanout"));
         channel.call(&exchange_bind("further", TRACE, "publish.#"));
@@ -237,13 +237,13 @@ fn copies_pass_on_to_other_exchanges_and_are_not_traced_again() {
         channel.publish(&Publication::new("amq.fanout", "", "first"));
         assert_eq!(channel.get_soon("far").exchange, TRACE);
         channel.publish(&Publication::new("amq.fanout", "", "second"));
-        let (_, _, first) = fixture.copy();
-        let (_, _, second) = fixture.copy();
+        let (_, _, first) = fixture.next_trace();
+        let (_, _, second) = fixture.next_trace();
         assert_eq!([first, second], ["first", "second"]);
     });
 }
 
-// Tracing ends, also for channels that are open.
+// Turning tracing off also affects open channels.
 #[test]
 fn nothing_is_traced_once_tracing_is_off() {
     conformance(|ctx| {
@@ -278,6 +278,6 @@ fn a_binary_routing_key_is_traced_as_its_bytes() {
             .channel(1)
             .publish_with_key(&publication, b"\xfe");
         let keys = Value::Array(vec![Value::Text(vec![0xFE])]);
-        assert_eq!(fixture.copy().1.get("routing_keys"), Some(&keys));
+        assert_eq!(fixture.next_trace().1.get("routing_keys"), Some(&keys));
     });
 }

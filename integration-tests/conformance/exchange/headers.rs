@@ -14,7 +14,7 @@ fn headers<const N: usize>(fields: [(&str, Value); N]) -> Table {
         })
 }
 
-/// Whether a message with `message` headers comes to a queue bound with `binding` arguments.
+/// Asserts whether a message with `message` headers reaches a queue bound with `binding`.
 #[track_caller]
 fn check(ctx: &TestContext, binding: &Table, message: Option<Table>, wanted: bool) {
     let (channel, exchange) = exchange(ctx, "headers");
@@ -26,11 +26,14 @@ fn check(ctx: &TestContext, binding: &Table, message: Option<Table>, wanted: boo
     };
     let publication = Publication::new(&exchange, "any", "body").with(properties);
     assert!(channel.publish_confirmed(&publication));
-    let came = channel.take(&queue).is_some();
-    assert_eq!(came, wanted, "binding {binding:?}, message {message:?}");
+    let is_routed = channel.take(&queue).is_some();
+    assert_eq!(
+        is_routed, wanted,
+        "binding {binding:?}, message {message:?}"
+    );
 }
 
-// amqp 3.1.3.4: all is what x-match means by itself.
+// amqp 3.1.3.4: x-match defaults to all.
 #[test]
 fn without_x_match_all_headers_must_match() {
     conformance(|ctx| {
@@ -89,7 +92,7 @@ fn any_does_not_match_when_no_header_does() {
     });
 }
 
-// rabbitmq: without arguments all matches everything.
+// rabbitmq: without arguments, `all` matches everything.
 #[test]
 fn an_empty_binding_matches_every_message() {
     conformance(|ctx| {
@@ -97,7 +100,7 @@ fn an_empty_binding_matches_every_message() {
     });
 }
 
-// rabbitmq: without arguments any matches nothing.
+// rabbitmq: without arguments, `any` matches nothing.
 #[test]
 fn an_empty_any_binding_matches_nothing() {
     conformance(|ctx| {
@@ -173,9 +176,9 @@ fn an_integer_does_not_equal_a_float() {
     });
 }
 
-// rabbitmq: names that begin with x- take no part.
+// rabbitmq: headers that begin with x- are ignored.
 #[test]
-fn headers_with_an_x_are_overlooked() {
+fn x_headers_are_ignored() {
     conformance(|ctx| {
         let binding = headers([
             ("x-match", "all".into()),
@@ -186,9 +189,9 @@ fn headers_with_an_x_are_overlooked() {
     });
 }
 
-// rabbitmq: unless they are asked for.
+// rabbitmq: all-with-x also compares headers that begin with x-.
 #[test]
-fn all_with_x_looks_at_headers_with_an_x() {
+fn all_with_x_compares_x_headers() {
     conformance(|ctx| {
         let binding = headers([
             ("x-match", "all-with-x".into()),
@@ -199,9 +202,9 @@ fn all_with_x_looks_at_headers_with_an_x() {
     });
 }
 
-// rabbitmq: unless they are asked for.
+// rabbitmq: any-with-x also compares headers that begin with x-.
 #[test]
-fn any_with_x_looks_at_headers_with_an_x() {
+fn any_with_x_compares_x_headers() {
     conformance(|ctx| {
         let binding = headers([
             ("x-match", "any-with-x".into()),
@@ -226,7 +229,7 @@ fn a_timestamp_equals_the_same_timestamp() {
     });
 }
 
-// rabbitmq: text of x-match
+// rabbitmq: reply text for an invalid x-match
 #[test]
 fn an_unknown_x_match_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -240,9 +243,9 @@ fn an_unknown_x_match_closes_the_channel_with_406() {
     });
 }
 
-// rabbitmq: text of x-match
+// rabbitmq: reply text for an invalid x-match
 #[test]
-fn an_x_match_that_is_no_text_closes_the_channel_with_406() {
+fn an_x_match_that_is_not_a_string_closes_the_channel_with_406() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "headers");
         let queue = queue(ctx, &channel, "headers");

@@ -13,7 +13,7 @@ mod topic;
 
 use integration_tests::{Channel, ExchangeSpec, Publication, QueueSpec, TestContext};
 
-/// A fresh exchange of type `kind` and a channel to use it by.
+/// Declares a new exchange of type `kind`. Returns a channel and the name.
 fn exchange(ctx: &TestContext, kind: &str) -> (Channel, String) {
     let channel = ctx.channel();
     let exchange = ctx.exchange(kind);
@@ -28,7 +28,7 @@ fn queue(ctx: &TestContext, channel: &Channel, stem: &str) -> String {
     queue
 }
 
-/// Publishes `routing_key` as body under itself, confirmed.
+/// Publishes a message whose body is its routing key, and waits for the confirm.
 fn send(channel: &Channel, exchange: &str, routing_key: &str) {
     let publication = Publication::new(exchange, routing_key, routing_key);
     assert!(

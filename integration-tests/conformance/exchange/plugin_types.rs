@@ -28,17 +28,17 @@ fn a_modulus_hash_exchange_sends_each_key_to_one_queue() {
             let (first, second) = texts.split_at(texts.len() / 2);
             assert_eq!(
                 first, second,
-                "each key must find the queue of its first time"
+                "each key must reach the same queue both times"
             );
         }
         let used = taken.iter().filter(|texts| !texts.is_empty()).count();
-        assert!(used > 1, "expected the keys to be spread; came: {taken:?}");
+        assert!(used > 1, "expected the keys to be spread; got: {taken:?}");
     });
 }
 
 // rabbitmq: x-local-random sends to one of the bound classic queues.
 #[test]
-fn a_local_random_exchange_sends_to_one_queue_a_message() {
+fn a_local_random_exchange_sends_each_message_to_one_queue() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "x-local-random");
         let queues = ["one", "two"].map(|stem| queue(ctx, &channel, stem));
@@ -50,7 +50,7 @@ fn a_local_random_exchange_sends_to_one_queue_a_message() {
         assert_eq!(taken.iter().sum::<usize>(), 64);
         assert!(
             !taken.contains(&0),
-            "expected both queues to get some; came: {taken:?}"
+            "expected both queues to get some; got: {taken:?}"
         );
     });
 }
@@ -81,8 +81,8 @@ fn a_local_random_exchange_refuses_a_quorum_queue() {
     });
 }
 
-/// A fresh exchange of a type that RabbitMQ has as a plugin. Pointed at a RabbitMQ without it, the
-/// test says so and is over.
+/// Declares an exchange of a type that RabbitMQ provides as a plugin. Against a RabbitMQ without
+/// that plugin, prints SKIPPED and returns `None`.
 fn plugin(ctx: &TestContext, kind: &str, describe: Describe) -> Option<(Channel, String)> {
     let channel = ctx.channel();
     let exchange = ctx.exchange(kind);
@@ -101,11 +101,11 @@ fn plugin(ctx: &TestContext, kind: &str, describe: Describe) -> Option<(Channel,
             ));
             None
         }
-        Err(instead) => panic!("expected exchange.declare-ok; came {instead}"),
+        Err(instead) => panic!("expected exchange.declare-ok; got {instead}"),
     }
 }
 
-/// What an exchange has beside name and type.
+/// Adds arguments to an exchange declaration.
 type Describe = fn(ExchangeSpec) -> ExchangeSpec;
 
 // rabbitmq: x-consistent-hash, the same key to the same queue
@@ -127,12 +127,12 @@ fn a_consistent_hash_exchange_sends_each_key_to_one_queue() {
         for texts in &taken {
             assert!(
                 !texts.is_empty(),
-                "expected the keys to be spread; came {taken:?}"
+                "expected the keys to be spread; got {taken:?}"
             );
             let (first, second) = texts.split_at(texts.len() / 2);
             assert_eq!(
                 first, second,
-                "each key must find the queue of its first time"
+                "each key must reach the same queue both times"
             );
         }
     });
@@ -157,14 +157,14 @@ fn a_consistent_hash_exchange_spreads_by_weight() {
         assert_eq!(light + heavy, 400);
         assert!(
             heavy > 3 * light,
-            "expected about 40 and 360; came {light} and {heavy}"
+            "expected about 40 and 360; got {light} and {heavy}"
         );
     });
 }
 
 // rabbitmq: weights are positive integers.
 #[test]
-fn a_consistent_hash_exchange_refuses_other_binding_keys() {
+fn a_consistent_hash_exchange_refuses_invalid_weights() {
     conformance(|ctx| {
         for (key, why) in [
             ("abc", "The binding key must be an integer: <<\"abc\">>"),
@@ -185,8 +185,8 @@ fn a_consistent_hash_exchange_refuses_other_binding_keys() {
 #[test]
 fn a_consistent_hash_exchange_may_hash_a_header() {
     conformance(|ctx| {
-        let hashes = |spec: ExchangeSpec| spec.argument("hash-header", "by");
-        let Some((channel, exchange)) = plugin(ctx, "x-consistent-hash", hashes) else {
+        let hash_by_header = |spec: ExchangeSpec| spec.argument("hash-header", "by");
+        let Some((channel, exchange)) = plugin(ctx, "x-consistent-hash", hash_by_header) else {
             return;
         };
         let queues = ["one", "two"].map(|stem| queue(ctx, &channel, stem));
@@ -206,7 +206,7 @@ fn a_consistent_hash_exchange_may_hash_a_header() {
 
 // rabbitmq: x-random
 #[test]
-fn a_random_exchange_sends_to_one_queue_a_message() {
+fn a_random_exchange_sends_each_message_to_one_queue() {
     conformance(|ctx| {
         let Some((channel, exchange)) = plugin(ctx, "x-random", |spec| spec) else {
             return;
@@ -220,7 +220,7 @@ fn a_random_exchange_sends_to_one_queue_a_message() {
         assert_eq!(taken.iter().sum::<usize>(), 64);
         assert!(
             !taken.contains(&0),
-            "expected both queues to get some; came {taken:?}"
+            "expected both queues to get some; got {taken:?}"
         );
     });
 }
@@ -229,15 +229,15 @@ fn a_random_exchange_sends_to_one_queue_a_message() {
 #[test]
 fn a_recent_history_exchange_replays_to_a_new_queue() {
     conformance(|ctx| {
-        let keeps = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 2);
-        let Some((channel, exchange)) = plugin(ctx, "x-recent-history", keeps) else {
+        let with_length = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 2);
+        let Some((channel, exchange)) = plugin(ctx, "x-recent-history", with_length) else {
             return;
         };
         ["a", "b", "c"]
             .iter()
             .for_each(|text| send(&channel, &exchange, text));
-        let unkept = Properties::default().header("x-recent-history-no-store", true);
-        let publication = Publication::new(&exchange, "d", "d").with(unkept);
+        let no_store = Properties::default().header("x-recent-history-no-store", true);
+        let publication = Publication::new(&exchange, "d", "d").with(no_store);
         assert!(channel.publish_confirmed(&publication));
         let queue = queue(ctx, &channel, "late");
         channel.bind(&queue, &exchange, "");
@@ -293,9 +293,9 @@ fn a_delivered_message_shows_its_delay_negated() {
     });
 }
 
-// rabbitmq: integers of every width; what is not above zero does not delay.
+// rabbitmq: x-delay is an integer of any width; zero or less means no delay.
 #[test]
-fn a_delay_may_be_a_whole_number_of_any_width_and_a_negative_one_is_none() {
+fn a_delay_may_be_any_integer_type_and_a_negative_one_is_ignored() {
     conformance(|ctx| {
         let Some((channel, exchange, queue)) = delayed(ctx) else {
             return;
@@ -321,9 +321,9 @@ fn a_delay_may_be_a_whole_number_of_any_width_and_a_negative_one_is_none() {
     });
 }
 
-// rabbitmq: the delayed type is an argument that must be a type.
+// rabbitmq: x-delayed-type must name an exchange type.
 #[test]
-fn a_delayed_exchange_wants_a_type_to_route_by() {
+fn a_delayed_exchange_requires_x_delayed_type() {
     conformance(|ctx| {
         if delayed(ctx).is_none() {
             return;
@@ -336,9 +336,9 @@ fn a_delayed_exchange_wants_a_type_to_route_by() {
     });
 }
 
-// rabbitmq: x-recent-history keeps what was published, and a rolled back message was not.
+// rabbitmq: x-recent-history does not store a message that was rolled back.
 #[test]
-fn a_recent_history_exchange_keeps_what_was_committed_only() {
+fn a_recent_history_exchange_keeps_only_committed_messages() {
     conformance(|ctx| {
         let Some((watcher, exchange)) = plugin(ctx, "x-recent-history", |spec| spec) else {
             return;
@@ -364,8 +364,8 @@ fn a_recent_history_exchange_keeps_what_was_committed_only() {
 #[test]
 fn a_recent_history_exchange_replays_through_an_exchange_binding() {
     conformance(|ctx| {
-        let keeps = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 3);
-        let Some((channel, source)) = plugin(ctx, "x-recent-history", keeps) else {
+        let with_length = |spec: ExchangeSpec| spec.argument("x-recent-history-length", 3);
+        let Some((channel, source)) = plugin(ctx, "x-recent-history", with_length) else {
             return;
         };
         let early = queue(ctx, &channel, "early");

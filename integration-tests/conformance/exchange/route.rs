@@ -63,7 +63,7 @@ fn a_fanout_exchange_ignores_the_key() {
     });
 }
 
-// amqp 1.8.3.5: what the consumer sees is what the publisher said.
+// amqp 1.8.3.5: a delivery carries the exchange and routing key of the publish.
 #[test]
 fn a_delivery_names_exchange_and_key_of_the_publish() {
     conformance(|ctx| {
@@ -72,12 +72,12 @@ fn a_delivery_names_exchange_and_key_of_the_publish() {
         channel.bind(&queue, &exchange, "binding");
         send(&channel, &exchange, "publish");
         let delivery = channel.get_soon(&queue);
-        let shown = (delivery.exchange, delivery.routing_key);
-        assert_eq!(shown, (exchange, "publish".to_owned()));
+        let actual = (delivery.exchange, delivery.routing_key);
+        assert_eq!(actual, (exchange, "publish".to_owned()));
     });
 }
 
-// rabbitmq: internal exchanges take nothing from publishers.
+// rabbitmq: clients cannot publish to internal exchanges.
 #[test]
 fn publishing_to_an_internal_exchange_closes_the_channel_with_403() {
     conformance(|ctx| {

@@ -7,7 +7,7 @@ use integration_tests::{Close, Table, TestContext, conformance};
 
 use super::{exchange, queue, send};
 
-/// Which of `routing_keys` come to a queue bound by `binding_key`.
+/// Asserts which of `routing_keys` reach a queue bound with `binding_key`.
 #[track_caller]
 fn check(ctx: &TestContext, binding_key: &str, routing_keys: &[&str], wanted: &[&str]) {
     let (channel, exchange) = exchange(ctx, "topic");
@@ -30,37 +30,37 @@ const KEYS: &[&str] = &[
 
 // amqp 3.1.3.3
 #[test]
-fn a_star_stands_for_one_word() {
+fn a_star_matches_one_word() {
     conformance(|ctx| check(ctx, "*", KEYS, &["a", "b"]));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn two_stars_stand_for_two_words_even_empty_ones() {
+fn two_stars_match_two_words_even_empty_ones() {
     conformance(|ctx| check(ctx, "*.*", KEYS, &["a.", ".", "a.b", "b.a"]));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn a_hash_stands_for_any_number_of_words() {
+fn a_hash_matches_any_number_of_words() {
     conformance(|ctx| check(ctx, "#", KEYS, KEYS));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn two_hashes_stand_for_the_same_as_one() {
+fn two_hashes_match_the_same_as_one() {
     conformance(|ctx| check(ctx, "#.#", KEYS, KEYS));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn two_hashes_before_a_word_stand_for_any_number_of_words() {
+fn two_hashes_before_a_word_match_any_number_of_words() {
     conformance(|ctx| check(ctx, "#.#.b", KEYS, &["b", "a.b", "a.x.b", "a.x.y.b"]));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn two_hashes_behind_a_word_stand_for_any_number_of_words() {
+fn two_hashes_after_a_word_match_any_number_of_words() {
     conformance(|ctx| {
         check(
             ctx,
@@ -73,7 +73,7 @@ fn two_hashes_behind_a_word_stand_for_any_number_of_words() {
 
 // amqp 3.1.3.3
 #[test]
-fn a_word_between_two_hashes_may_stand_anywhere() {
+fn a_word_between_two_hashes_matches_anywhere() {
     conformance(|ctx| {
         check(
             ctx,
@@ -86,7 +86,7 @@ fn a_word_between_two_hashes_may_stand_anywhere() {
 
 // amqp 3.1.3.3
 #[test]
-fn words_before_a_hash_must_be_there() {
+fn words_before_a_hash_are_required() {
     conformance(|ctx| {
         check(
             ctx,
@@ -99,19 +99,19 @@ fn words_before_a_hash_must_be_there() {
 
 // amqp 3.1.3.3
 #[test]
-fn words_behind_a_hash_must_be_there() {
+fn words_after_a_hash_are_required() {
     conformance(|ctx| check(ctx, "#.b", KEYS, &["b", "a.b", "a.x.b", "a.x.y.b"]));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn a_hash_in_the_middle_stands_for_none_or_more() {
+fn a_hash_in_the_middle_matches_zero_or_more_words() {
     conformance(|ctx| check(ctx, "a.#.b", KEYS, &["a.b", "a.x.b", "a.x.y.b"]));
 }
 
 // amqp 3.1.3.3
 #[test]
-fn a_star_and_a_hash_stand_for_at_least_one_word() {
+fn a_star_and_a_hash_match_at_least_one_word() {
     let wanted: Vec<&str> = KEYS.iter().copied().filter(|key| !key.is_empty()).collect();
     conformance(|ctx| check(ctx, "*.#", KEYS, &wanted));
 }
@@ -124,7 +124,7 @@ fn the_empty_binding_key_matches_the_empty_key_only() {
 
 // amqp 3.1.3.3: only whole words are wildcards.
 #[test]
-fn a_star_inside_a_word_is_a_letter() {
+fn a_star_inside_a_word_is_literal() {
     conformance(|ctx| check(ctx, "a*.b", &["a*.b", "ax.b", "a.b"], &["a*.b"]));
 }
 
@@ -150,9 +150,9 @@ fn more_than_two_hashes_close_the_channel_with_406() {
     });
 }
 
-// amqp 3.1.3.3: a binding that is taken away matches no more, others stay.
+// amqp 3.1.3.3: a removed binding no longer matches, and the others still do.
 #[test]
-fn taking_one_binding_away_leaves_the_others() {
+fn removing_one_binding_leaves_the_others() {
     conformance(|ctx| {
         let (channel, exchange) = exchange(ctx, "topic");
         let queue = queue(ctx, &channel, "left");
@@ -167,15 +167,15 @@ fn taking_one_binding_away_leaves_the_others() {
     });
 }
 
-// amqp 3.1.3.3: many patterns at once, against a plain reading of the rule
+// amqp 3.1.3.3: many patterns at once, compared with a reference implementation
 #[test]
-fn many_patterns_agree_with_the_rule() {
+fn many_patterns_agree_with_the_reference() {
     conformance(|ctx| many_patterns_agree(ctx, 1));
 }
 
 // amqp 3.1.3.3: the same with neighbouring wildcards of all kinds
 #[test]
-fn many_patterns_with_two_hashes_agree_with_the_rule() {
+fn many_patterns_with_two_hashes_agree_with_the_reference() {
     conformance(|ctx| many_patterns_agree(ctx, 2));
 }
 
@@ -202,21 +202,23 @@ fn many_patterns_agree(ctx: &TestContext, hashes: usize) {
     keys.iter().for_each(|key| send(&channel, &exchange, key));
     for (queue, pattern) in &bound {
         let pattern_words: Vec<&str> = pattern.split('.').collect();
-        let fits = |key: &&&str| fits(&pattern_words, &key.split('.').collect::<Vec<_>>());
-        let wanted: Vec<&str> = keys.iter().filter(fits).copied().collect();
+        let topic_matches =
+            |key: &&&str| topic_matches(&pattern_words, &key.split('.').collect::<Vec<_>>());
+        let wanted: Vec<&str> = keys.iter().filter(topic_matches).copied().collect();
         assert_eq!(channel.take_all(queue), wanted, "binding key {pattern:?}");
     }
 }
 
-/// The rule of topics, read word by word.
-fn fits(pattern: &[&str], key: &[&str]) -> bool {
+/// A simple reference implementation of topic matching.
+fn topic_matches(pattern: &[&str], key: &[&str]) -> bool {
     match (pattern.split_first(), key.split_first()) {
         (None, None) => true,
-        (Some((&"#", rest)), _) => {
-            (0..=key.len()).any(|skipped| fits(rest, key.get(skipped..).unwrap_or_default()))
+        (Some((&"#", rest)), _) => (0..=key.len())
+            .any(|skipped| topic_matches(rest, key.get(skipped..).unwrap_or_default())),
+        (Some((&"*", pattern)), Some((_, key))) => topic_matches(pattern, key),
+        (Some((word, pattern)), Some((key_word, key))) => {
+            word == key_word && topic_matches(pattern, key)
         }
-        (Some((&"*", pattern)), Some((_, key))) => fits(pattern, key),
-        (Some((word, pattern)), Some((came, key))) => word == came && fits(pattern, key),
         _ => false,
     }
 }

@@ -1,4 +1,4 @@
-//! Bindings over HTTP, and the keys by which they are found again.
+//! Bindings over HTTP, and the `properties_key` that identifies each.
 
 use integration_tests::http::Answer;
 use integration_tests::{Properties, Publication, Value, Vhost, conformance_in_vhost};
@@ -15,26 +15,26 @@ fn bind(vhost: &Vhost<'_>, kind: &str, binding: &Json) -> Answer {
 
 /// The only binding between exchange `kind` and the queue.
 #[track_caller]
-fn only(vhost: &Vhost<'_>, kind: &str) -> Json {
+fn only_binding(vhost: &Vhost<'_>, kind: &str) -> Json {
     let bindings = vhost.get("bindings", &format!("e/{kind}/q/q"));
     assert_eq!(bindings.as_array().map(Vec::len), Some(1), "{bindings}");
     bindings[0].clone()
 }
 
-/// `text` as one element of a path.
+/// Percent-encodes `text` as one path segment.
 fn escaped(text: &str) -> String {
-    let octets = text.bytes();
-    octets
-        .map(|octet| match octet {
-            b'-' | b'.' | b'_' | b'~' => char::from(octet).to_string(),
-            _ if octet.is_ascii_alphanumeric() => char::from(octet).to_string(),
-            _ => format!("%{octet:02X}"),
+    let bytes = text.bytes();
+    bytes
+        .map(|byte| match byte {
+            b'-' | b'.' | b'_' | b'~' => char::from(byte).to_string(),
+            _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+            _ => format!("%{byte:02X}"),
         })
         .collect()
 }
 
 #[test]
-fn a_binding_is_created_at_the_location_of_its_key() {
+fn the_location_of_a_new_binding_has_its_properties_key() {
     conformance_in_vhost(|vhost| {
         for (key, properties_key, location) in [
             ("a.b", "a.b", "q/a.b"),
@@ -47,7 +47,10 @@ fn a_binding_is_created_at_the_location_of_its_key() {
                 (answer.status, answer.header("location")),
                 (201, Some(location))
             );
-            assert_eq!(only(vhost, "topic")["properties_key"], properties_key);
+            assert_eq!(
+                only_binding(vhost, "topic")["properties_key"],
+                properties_key
+            );
             let path = format!("e/topic/q/q/{}", escaped(properties_key));
             assert_eq!(vhost.get("bindings", &path)["routing_key"], key);
             assert_eq!(vhost.delete("bindings", &path).status, 204);
@@ -56,14 +59,14 @@ fn a_binding_is_created_at_the_location_of_its_key() {
     });
 }
 
-// rabbitmq: what a listing says may go into the path without being encoded once more.
+// rabbitmq: a listed `properties_key` works in a path without further encoding.
 #[test]
-fn a_binding_is_found_by_its_listed_key_as_it_is() {
+fn a_binding_is_found_by_its_listed_key_without_encoding() {
     conformance_in_vhost(|vhost| {
         for key in ["a.*", "#", "a:b", "a b/*"] {
             bind(vhost, "topic", &json!({"routing_key": key}));
             // As Ansible's modules do.
-            let listed = only(vhost, "topic")["properties_key"].clone();
+            let listed = only_binding(vhost, "topic")["properties_key"].clone();
             let path = format!("e/topic/q/q/{}", listed.as_str().expect("a name"));
             assert_eq!(vhost.get("bindings", &path)["routing_key"], key);
             assert_eq!(vhost.delete("bindings", &path).status, 204, "{key}");
@@ -74,7 +77,7 @@ fn a_binding_is_found_by_its_listed_key_as_it_is() {
 
 // rabbitmq: a plus in a path stands for a space, as it does in listings.
 #[test]
-fn the_listed_name_of_a_key_with_a_space_never_means_one_with_a_plus() {
+fn a_plus_in_a_binding_path_means_a_space() {
     conformance_in_vhost(|vhost| {
         for key in ["a+*", "a *"] {
             bind(vhost, "topic", &json!({"routing_key": key}));
@@ -82,7 +85,7 @@ fn the_listed_name_of_a_key_with_a_space_never_means_one_with_a_plus() {
         let path = "e/topic/q/q/a+%2A";
         assert_eq!(vhost.get("bindings", path)["routing_key"], "a *");
         assert_eq!(vhost.delete("bindings", path).status, 204);
-        assert_eq!(only(vhost, "topic")["routing_key"], "a+*");
+        assert_eq!(only_binding(vhost, "topic")["routing_key"], "a+*");
         expect_missing(&vhost.delete("bindings", path));
     });
 }
@@ -96,7 +99,7 @@ fn arguments_keep_their_types() {
             "headers",
             &json!({"routing_key": "", "arguments": arguments}),
         );
-        assert_eq!(only(vhost, "headers")["arguments"], arguments);
+        assert_eq!(only_binding(vhost, "headers")["arguments"], arguments);
         let channel = vhost.channel();
         let matching = Properties::persistent().header("s", "5").header("b", true);
         for number in [Value::I32(5), Value::from("5")] {
@@ -129,7 +132,7 @@ fn a_binding_with_arguments_is_found_and_deleted_by_its_key() {
                 .status,
             204
         );
-        assert_eq!(only(vhost, "headers")["properties_key"], keys[1]);
+        assert_eq!(only_binding(vhost, "headers")["properties_key"], keys[1]);
     });
 }
 
@@ -142,12 +145,12 @@ fn a_repeated_post_makes_no_second_binding() {
                 201
             );
         }
-        only(vhost, "topic");
+        only_binding(vhost, "topic");
     });
 }
 
 #[test]
-fn binding_what_is_missing_names_it() {
+fn a_failed_bind_names_the_missing_resource() {
     conformance_in_vhost(|vhost| {
         bind(vhost, "topic", &json!({"routing_key": "k"}));
         for (rest, what) in [
@@ -199,7 +202,7 @@ fn exchanges_are_bound_to_exchanges() {
 }
 
 #[test]
-fn a_key_that_no_type_takes_is_refused() {
+fn a_binding_invalid_for_its_exchange_type_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = bind(vhost, "topic", &json!({"routing_key": "#.#.#"}));
         answer.expect_error(400, "bad_request");

@@ -9,8 +9,8 @@ use serde_json::{Value as Json, json};
 
 use super::{all, expect_unauthorised, fields};
 
-/// A connection with a name, and how the API shows it once it does.
-fn named(vhost: &Vhost<'_>) -> (Connection, Json) {
+/// Opens a named connection and waits until the API lists it. Returns it with its JSON object.
+fn named_connection(vhost: &Vhost<'_>) -> (Connection, Json) {
     let name = vhost.ctx.name("connection");
     let login = Login {
         properties: Table::default().with("connection_name", name.as_str()),
@@ -34,9 +34,9 @@ fn path(shown: &Json) -> String {
 }
 
 #[test]
-fn a_connection_reports_what_was_agreed() {
+fn a_connection_reports_its_negotiated_parameters() {
     conformance_in_vhost(|vhost| {
-        let (connection, shown) = named(vhost);
+        let (connection, shown) = named_connection(vhost);
         let wanted = json!({"protocol": "AMQP 0-9-1", "type": "network", "vhost": vhost.name,
             "user": "guest", "auth_mechanism": "PLAIN", "timeout": 0,
             "frame_max": connection.frame_max(), "ssl": false});
@@ -59,7 +59,7 @@ fn a_connection_reports_what_was_agreed() {
 #[test]
 fn an_operator_closes_a_connection_with_a_reason() {
     conformance_in_vhost(|vhost| {
-        let (connection, shown) = named(vhost);
+        let (connection, shown) = named_connection(vhost);
         let request = vhost.http.request("DELETE", &path(&shown));
         assert_eq!(request.header("X-Reason", "maintenance").send().status, 204);
         let close = connection.expect_close(0);
@@ -89,7 +89,7 @@ fn all_connections_of_a_user_are_closed_at_once() {
 #[test]
 fn a_user_sees_and_closes_only_its_own_connections() {
     conformance_in_vhost(|vhost| {
-        let (connection, shown) = named(vhost);
+        let (connection, shown) = named_connection(vhost);
         let user = vhost.user("management");
         let send = |verb: &str, path: &str| {
             let request = vhost.http.request(verb, path);
@@ -104,7 +104,7 @@ fn a_user_sees_and_closes_only_its_own_connections() {
 #[test]
 fn a_channel_reports_its_modes_and_what_is_unacked() {
     conformance_in_vhost(|vhost| {
-        let (connection, _) = named(vhost);
+        let (connection, _) = named_connection(vhost);
         let channel = connection.channel(7);
         channel.declare(&QueueSpec::durable("q"));
         channel.put_all("q", ["a", "b", "c"]);
@@ -146,7 +146,7 @@ fn a_consumer_reports_its_queue_and_its_channel() {
 }
 
 #[test]
-fn of_single_active_consumers_one_is_active_and_the_others_wait() {
+fn a_single_active_consumer_is_listed_as_active_and_others_as_waiting() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         channel.declare(&QueueSpec::durable("q").argument("x-single-active-consumer", true));
@@ -160,12 +160,12 @@ fn of_single_active_consumers_one_is_active_and_the_others_wait() {
         expect_soon("activity", &wanted, || {
             let consumers = vhost.get("consumers", "");
             let consumers = consumers.as_array().cloned().unwrap_or_default();
-            let mut told: Vec<(Json, Json)> = consumers
+            let mut statuses: Vec<(Json, Json)> = consumers
                 .iter()
                 .map(|one| (one["consumer_tag"].clone(), one["activity_status"].clone()))
                 .collect();
-            told.sort_by_key(|(tag, _)| tag.to_string());
-            told
+            statuses.sort_by_key(|(tag, _)| tag.to_string());
+            statuses
         });
     });
 }
@@ -173,7 +173,7 @@ fn of_single_active_consumers_one_is_active_and_the_others_wait() {
 #[test]
 fn a_connection_that_is_gone_is_404() {
     conformance_in_vhost(|vhost| {
-        let (connection, shown) = named(vhost);
+        let (connection, shown) = named_connection(vhost);
         connection.close();
         // RabbitMQ keeps it until the client has ended the socket as well.
         connection.drop_socket();

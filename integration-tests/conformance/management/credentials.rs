@@ -1,4 +1,4 @@
-//! Who may ask: credentials, and what the tags of a user open.
+//! Access to the HTTP API: credentials, and what each user tag permits.
 
 use integration_tests::vhost::PASSWORD;
 use integration_tests::{conformance, conformance_in_vhost};
@@ -7,15 +7,15 @@ use serde_json::{Value as Json, json};
 use super::{all, expect_bad, expect_unauthorised};
 
 #[test]
-fn without_credentials_the_answer_asks_for_basic_ones() {
+fn a_request_without_credentials_gets_a_basic_challenge() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("without_credentials_the_answer_asks_for_basic_ones") else {
+        let Some(http) = ctx.http("a_request_without_credentials_gets_a_basic_challenge") else {
             return;
         };
         let answer = http.request("GET", "/api/overview").as_nobody().send();
         assert_eq!((answer.status, answer.text.as_str()), (401, ""));
-        let asked = answer.header("www-authenticate").unwrap_or_default();
-        assert!(asked.starts_with("Basic realm="), "{asked}");
+        let challenge = answer.header("www-authenticate").unwrap_or_default();
+        assert!(challenge.starts_with("Basic realm="), "{challenge}");
     });
 }
 
@@ -99,7 +99,7 @@ fn a_monitoring_user_sees_everything_and_changes_no_users() {
 }
 
 #[test]
-fn a_policymaker_makes_policies_and_no_operator_policies() {
+fn a_policymaker_may_set_policies_but_not_operator_policies() {
     conformance_in_vhost(|vhost| {
         let policy = json!({"pattern": "", "definition": {"max-length": 5}});
         let put = |user: &str, list: &str| {
@@ -115,7 +115,7 @@ fn a_policymaker_makes_policies_and_no_operator_policies() {
 }
 
 #[test]
-fn acting_over_http_needs_the_rights_that_amqp_asks_for() {
+fn http_operations_need_the_same_permissions_as_amqp() {
     conformance_in_vhost(|vhost| {
         for queue in ["mine", "other"] {
             vhost.put("queues", queue, &json!({"durable": true}));
@@ -145,7 +145,7 @@ fn acting_over_http_needs_the_rights_that_amqp_asks_for() {
 }
 
 #[test]
-fn a_publish_without_the_right_to_write_is_refused_with_amqps_text() {
+fn a_publish_without_write_permission_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user_with("management", ["", "^mine", ""]);
         let message = json!({"properties": {}, "routing_key": "q", "payload": "",
@@ -177,11 +177,11 @@ fn whoami_reports_name_and_tags() {
 }
 
 #[test]
-fn a_user_cannot_come_in_with_an_empty_password() {
+fn a_user_cannot_log_in_with_an_empty_password() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("management");
-        let nobody = json!({"password_hash": "", "tags": "management"});
-        vhost.http.put(&format!("/api/users/{user}"), &nobody);
+        let passwordless = json!({"password_hash": "", "tags": "management"});
+        vhost.http.put(&format!("/api/users/{user}"), &passwordless);
         for password in ["", PASSWORD] {
             let request = vhost
                 .http
@@ -193,7 +193,7 @@ fn a_user_cannot_come_in_with_an_empty_password() {
 }
 
 #[test]
-fn a_get_without_the_right_to_read_is_refused_with_amqps_text() {
+fn a_get_without_read_permission_is_refused_with_amqps_text() {
     conformance_in_vhost(|vhost| {
         vhost.put("queues", "q", &json!({"durable": true}));
         let user = vhost.user_with("management", [".*", ".*", "^mine"]);
@@ -235,8 +235,8 @@ fn monitoring_users_see_the_queues_of_vhosts_that_they_may_use() {
         let seen = |list: &str| {
             let request = vhost.http.request("GET", list).as_user(&user, PASSWORD);
             let shown = request.send().body;
-            let things = shown.as_array().expect("A list.").iter();
-            let ours = things.filter(|thing| thing["vhost"] == vhost.name.as_str());
+            let items = shown.as_array().expect("A list.").iter();
+            let ours = items.filter(|item| item["vhost"] == vhost.name.as_str());
             ours.count() > 0
         };
         let lists = ["/api/queues", "/api/exchanges", "/api/bindings"];

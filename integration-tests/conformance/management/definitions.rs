@@ -1,4 +1,4 @@
-//! Definitions: what an export holds, and what an import makes of it.
+//! Export and import of definitions.
 
 use integration_tests::request::queue_declare;
 use integration_tests::vhost::PASSWORD;
@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use super::{all, expect_bad, expect_missing, fields};
 
-/// Things of every kind that an export of a virtual host holds, and some that it does not.
+/// Creates resources of every kind that a vhost export contains, and some that it omits.
 fn fill(vhost: &Vhost<'_>) {
     let channel = vhost.channel();
     let limited = QueueSpec::durable("q")
@@ -33,7 +33,7 @@ fn fill(vhost: &Vhost<'_>) {
     vhost.put("vhosts", "", &json!({"description": "d", "tags": ["a"]}));
 }
 
-/// The same lists in one order.
+/// Returns the lists of `definitions`, sorted for comparison.
 fn sorted(definitions: &Json) -> Vec<(&'static str, Vec<String>)> {
     let lists = ["queues", "exchanges", "bindings", "policies", "parameters"];
     let sorted = |list: &'static str| {
@@ -56,7 +56,7 @@ fn import(vhost: &Vhost<'_>, definitions: &Json) {
 }
 
 #[test]
-fn an_export_of_a_vhost_names_what_is_durable_and_no_vhost() {
+fn a_vhost_export_lists_durable_resources_without_a_vhost_field() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
         let exclusive = vhost.channel();
@@ -84,7 +84,7 @@ fn an_export_of_a_vhost_names_what_is_durable_and_no_vhost() {
 }
 
 #[test]
-fn an_import_makes_the_same_again_and_a_second_one_nothing_more() {
+fn an_import_reproduces_the_export_and_is_idempotent() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
         let export = vhost.get("definitions", "");
@@ -100,7 +100,7 @@ fn an_import_makes_the_same_again_and_a_second_one_nothing_more() {
 }
 
 #[test]
-fn an_import_changes_no_queue_that_is_there() {
+fn an_import_does_not_change_an_existing_queue() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         channel.declare(&QueueSpec::durable("q").argument("x-max-length", 5));
@@ -115,7 +115,7 @@ fn an_import_changes_no_queue_that_is_there() {
 }
 
 #[test]
-fn an_export_of_all_has_every_list() {
+fn a_cluster_export_has_every_list() {
     conformance_in_vhost(|vhost| {
         fill(vhost);
         let export = vhost.http.get("/api/definitions");
@@ -142,30 +142,32 @@ fn an_export_of_all_has_every_list() {
 }
 
 #[test]
-fn an_import_of_all_makes_users_vhosts_and_permissions() {
+fn a_cluster_import_creates_users_vhosts_and_permissions() {
     conformance_in_vhost(|vhost| {
-        let (user, place) = (vhost.ctx.user("user"), vhost.ctx.vhost_name("vhost"));
+        let (user, new_vhost) = (vhost.ctx.user("user"), vhost.ctx.vhost_name("vhost"));
         let hash = vhost.http.get(&format!("/api/users/{}", vhost.user("")));
         let definitions = json!({
             "users": [{"name": user, "password_hash": hash["password_hash"],
                 "hashing_algorithm": hash["hashing_algorithm"], "tags": "management"}],
-            "vhosts": [{"name": place, "limits": [], "metadata": {"description": "imported"}}],
-            "permissions": [{"user": user, "vhost": place, "configure": "", "write": "",
+            "vhosts": [{"name": new_vhost, "limits": [], "metadata": {"description": "imported"}}],
+            "permissions": [{"user": user, "vhost": new_vhost, "configure": "", "write": "",
                 "read": ".*"}],
-            "queues": [{"name": "q", "vhost": place, "durable": true, "auto_delete": false,
+            "queues": [{"name": "q", "vhost": new_vhost, "durable": true, "auto_delete": false,
                 "arguments": {}}],
         });
         vhost.http.post("/api/definitions", &definitions);
-        let request = vhost.http.request("GET", &format!("/api/queues/{place}"));
+        let request = vhost
+            .http
+            .request("GET", &format!("/api/queues/{new_vhost}"));
         let answer = request.as_user(&user, PASSWORD).send();
         assert_eq!(all(&answer.body, "name"), ["q"]);
-        let shown = vhost.http.get(&format!("/api/vhosts/{place}"));
+        let shown = vhost.http.get(&format!("/api/vhosts/{new_vhost}"));
         assert_eq!(shown["description"], "imported");
     });
 }
 
 #[test]
-fn an_imported_user_may_bring_a_plain_password() {
+fn an_imported_user_may_have_a_plaintext_password() {
     conformance_in_vhost(|vhost| {
         let user = vhost.ctx.user("user");
         let definitions =
@@ -182,12 +184,12 @@ fn an_imported_user_may_bring_a_plain_password() {
 }
 
 #[test]
-fn who_imports_a_new_vhost_may_use_it() {
+fn importing_a_new_vhost_grants_access_to_it() {
     conformance_in_vhost(|vhost| {
-        let place = vhost.ctx.vhost_name("vhost");
-        let definitions = json!({"vhosts": [{"name": place}]});
+        let new_vhost = vhost.ctx.vhost_name("vhost");
+        let definitions = json!({"vhosts": [{"name": new_vhost}]});
         vhost.http.post("/api/definitions", &definitions);
-        let path = format!("/api/permissions/{place}/guest");
+        let path = format!("/api/permissions/{new_vhost}/guest");
         assert_eq!(vhost.http.get(&path)["configure"], ".*");
     });
 }
@@ -201,7 +203,7 @@ fn an_export_that_has_not_changed_is_not_sent_again() {
         };
         let first = ask("\"none\"");
         assert_eq!(first.status, 200);
-        let tag = first.header("etag").expect("A tag.");
+        let tag = first.header("etag").expect("An ETag header.");
         assert_eq!(ask(tag).status, 304);
         vhost.put("queues", "q", &json!({"durable": true}));
         assert_eq!(ask(tag).status, 200);
@@ -209,7 +211,7 @@ fn an_export_that_has_not_changed_is_not_sent_again() {
 }
 
 #[test]
-fn an_export_may_be_asked_for_as_a_file() {
+fn an_export_can_be_downloaded_as_a_file() {
     conformance_in_vhost(|vhost| {
         let path = format!("{}?download=all.json", vhost.path("definitions", ""));
         let answer = vhost.http.send("GET", &path, None);
@@ -236,7 +238,7 @@ fn definitions_for_a_missing_vhost_are_refused() {
 }
 
 #[test]
-fn what_is_no_json_is_refused() {
+fn invalid_json_is_refused() {
     conformance_in_vhost(|vhost| {
         let request = vhost
             .http
@@ -285,7 +287,7 @@ fn an_element_that_could_not_be_declared_is_refused() {
 }
 
 #[test]
-fn what_an_import_leaves_out_is_the_usual() {
+fn fields_omitted_from_an_import_get_defaults() {
     conformance_in_vhost(|vhost| {
         import(
             vhost,

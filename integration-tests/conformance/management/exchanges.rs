@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{all, expect_bad, expect_missing, expect_unauthorised, fields};
 
-const STATIC: [&str; 6] = [
+const STATIC_FIELDS: [&str; 6] = [
     "name",
     "type",
     "durable",
@@ -15,18 +15,18 @@ const STATIC: [&str; 6] = [
 ];
 
 #[test]
-fn an_empty_put_asks_for_a_transient_direct_exchange() {
+fn an_empty_put_creates_a_transient_direct_exchange() {
     conformance_in_vhost(|vhost| {
         assert_eq!(vhost.put("exchanges", "e", &json!({})).status, 201);
         assert_eq!(vhost.put("exchanges", "e", &json!({})).status, 204);
         let wanted = json!({"name": "e", "type": "direct", "durable": false,
             "auto_delete": false, "internal": false, "arguments": {}});
-        assert_eq!(fields(&vhost.get("exchanges", "e"), &STATIC), wanted);
+        assert_eq!(fields(&vhost.get("exchanges", "e"), &STATIC_FIELDS), wanted);
     });
 }
 
 #[test]
-fn a_put_says_all_that_a_declare_can_say() {
+fn a_put_is_equivalent_to_an_amqp_declare() {
     conformance_in_vhost(|vhost| {
         let body = json!({"type": "fanout", "durable": true, "internal": true,
             "arguments": {"alternate-exchange": "other"}});
@@ -64,7 +64,7 @@ fn an_unknown_type_is_refused() {
 }
 
 #[test]
-fn the_brokers_own_exchanges_cannot_be_deleted_or_added_to() {
+fn amq_exchanges_cannot_be_created_or_deleted() {
     conformance_in_vhost(|vhost| {
         for answer in [
             vhost.put("exchanges", "amq.mine", &json!({"type": "fanout"})),
@@ -77,7 +77,7 @@ fn the_brokers_own_exchanges_cannot_be_deleted_or_added_to() {
 }
 
 #[test]
-fn the_default_exchange_is_known_by_a_name_in_paths() {
+fn the_default_exchange_is_amq_default_in_paths() {
     conformance_in_vhost(|vhost| {
         vhost.put("queues", "q", &json!({"durable": true}));
         let exchange = vhost.get("exchanges", "amq.default");
@@ -91,7 +91,7 @@ fn the_default_exchange_is_known_by_a_name_in_paths() {
 }
 
 #[test]
-fn an_exchange_with_bindings_is_not_deleted_if_unused() {
+fn if_unused_refuses_to_delete_a_bound_exchange() {
     conformance_in_vhost(|vhost| {
         vhost.put("exchanges", "e", &json!({"type": "topic"}));
         vhost.put("queues", "q", &json!({}));

@@ -1,4 +1,4 @@
-//! Limits of virtual hosts and users: over HTTP, and what a client feels of them.
+//! Limits of virtual hosts and users: their HTTP API, and their effect on AMQP clients.
 
 use integration_tests::request::{channel_open, queue_declare};
 use integration_tests::{Connection, Login, QueueSpec, TestContext, Vhost, conformance_in_vhost};
@@ -16,7 +16,7 @@ fn limit_user(vhost: &Vhost<'_>, user: &str, name: &str, value: i32) {
     vhost.http.put(&path, &json!({"value": value}));
 }
 
-/// What a connection that is one too many is told.
+/// Opens a connection that must be refused. Returns the reply code and text.
 fn refused_open(ctx: &TestContext, login: &Login) -> (u16, String) {
     let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(login);
@@ -27,12 +27,12 @@ fn refused_open(ctx: &TestContext, login: &Login) -> (u16, String) {
 }
 
 #[test]
-fn no_more_connections_than_a_vhost_takes() {
+fn a_connection_above_the_vhost_limit_is_refused() {
     conformance_in_vhost(|vhost| {
         limit(vhost, "max-connections", 1);
         let first = vhost.connect();
-        let place = format!("access to vhost '{}' refused for user 'guest'", vhost.name);
-        let text = format!("NOT_ALLOWED - {place}: connection limit (1) is reached");
+        let detail = format!("access to vhost '{}' refused for user 'guest'", vhost.name);
+        let text = format!("NOT_ALLOWED - {detail}: connection limit (1) is reached");
         assert_eq!(refused_open(vhost.ctx, &vhost.login()), (530, text));
         first.close();
         limit(vhost, "max-connections", 2);
@@ -41,7 +41,7 @@ fn no_more_connections_than_a_vhost_takes() {
 }
 
 #[test]
-fn a_limit_of_0_takes_no_connection_and_a_negative_one_all() {
+fn a_connection_limit_of_0_refuses_all_and_a_negative_one_none() {
     conformance_in_vhost(|vhost| {
         limit(vhost, "max-connections", 0);
         assert_eq!(refused_open(vhost.ctx, &vhost.login()).0, 530);
@@ -51,19 +51,19 @@ fn a_limit_of_0_takes_no_connection_and_a_negative_one_all() {
 }
 
 #[test]
-fn no_more_queues_than_a_vhost_takes() {
+fn a_queue_above_the_vhost_limit_is_refused() {
     conformance_in_vhost(|vhost| {
         limit(vhost, "max-queues", 1);
         let channel = vhost.channel();
         channel.declare(&QueueSpec::durable("one"));
-        // What is there already is no new queue.
+        // Redeclaring an existing queue does not count towards the limit.
         channel.declare(&QueueSpec::durable("one"));
         let close = channel.refused(&queue_declare(&QueueSpec::durable("two")));
-        let place = format!("queue limit in vhost '{}' (1) is reached", vhost.name);
-        let text = format!("PRECONDITION_FAILED - cannot declare queue 'two': {place}");
+        let detail = format!("queue limit in vhost '{}' (1) is reached", vhost.name);
+        let text = format!("PRECONDITION_FAILED - cannot declare queue 'two': {detail}");
         assert_eq!((close.code, close.text), (406, text));
         let answer = vhost.put("queues", "two", &json!({"durable": true}));
-        expect_bad(&answer, &format!("cannot declare queue 'two': {place}"));
+        expect_bad(&answer, &format!("cannot declare queue 'two': {detail}"));
     });
 }
 
@@ -106,7 +106,7 @@ fn limits_of_a_vhost_are_shown_together_and_cleared_one_by_one() {
 }
 
 #[test]
-fn unknown_limits_and_values_that_are_no_numbers_are_refused() {
+fn unknown_limits_and_non_numeric_values_are_refused() {
     conformance_in_vhost(|vhost| {
         let put = |limit: &str, body| vhost.put("vhost-limits", limit, &body);
         let reason = "Validation failed\n\nUnrecognised terms [{<<\"bogus\">>,1}] in limits\n";
@@ -119,7 +119,7 @@ fn unknown_limits_and_values_that_are_no_numbers_are_refused() {
 }
 
 #[test]
-fn unknown_limits_of_users_are_refused_in_other_words() {
+fn invalid_user_limits_are_refused_with_their_own_texts() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let put = |limit: &str, body| {
@@ -137,7 +137,7 @@ fn unknown_limits_of_users_are_refused_in_other_words() {
 }
 
 #[test]
-fn no_more_connections_than_a_user_may_have() {
+fn a_connection_above_the_user_limit_is_refused() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         limit_user(vhost, &user, "max-connections", 1);
@@ -147,14 +147,14 @@ fn no_more_connections_than_a_user_may_have() {
              reached"
         );
         assert_eq!(refused_open(vhost.ctx, &vhost.login_of(&user)), (530, text));
-        // Another user is not meant.
+        // Other users are not affected.
         vhost.connect().close();
         first.close();
     });
 }
 
 #[test]
-fn no_more_channels_than_a_user_may_have() {
+fn a_channel_above_the_user_limit_is_refused() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         limit_user(vhost, &user, "max-channels", 1);
@@ -171,7 +171,7 @@ fn no_more_channels_than_a_user_may_have() {
 }
 
 #[test]
-fn limits_that_are_no_list_are_refused_and_change_nothing() {
+fn limits_that_are_not_a_list_are_refused_and_change_nothing() {
     conformance_in_vhost(|vhost| {
         vhost.put("vhost-limits", "max-queues", &json!({"value": 5}));
         let path = format!("/api/parameters/vhost-limits/{}/limits", vhost.name);
@@ -183,7 +183,7 @@ fn limits_that_are_no_list_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_user_may_be_made_with_its_limits() {
+fn a_user_may_be_created_with_its_limits() {
     conformance_in_vhost(|vhost| {
         let path = format!("/api/users/{}", vhost.ctx.user("user"));
         let limits = json!({"max-connections": 5});

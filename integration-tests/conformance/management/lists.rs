@@ -30,21 +30,21 @@ fn names(vhost: &Vhost<'_>, query: &str) -> Vec<Json> {
 }
 
 #[test]
-fn a_page_reports_how_much_there_is() {
+fn a_page_reports_item_and_page_counts() {
     conformance_in_vhost(with_queues(|vhost| {
-        let came = ask(
+        let received = ask(
             vhost,
             "page=2&page_size=2&name=page-&columns=name&sort=name",
         )
         .body;
         let wanted = json!({"filtered_count": 5, "item_count": 2, "page": 2, "page_count": 3,
             "page_size": 2, "total_count": 6, "items": [{"name": "page-c"}, {"name": "page-d"}]});
-        assert_eq!(came, wanted);
+        assert_eq!(received, wanted);
     }));
 }
 
 #[test]
-fn without_a_page_a_list_is_plain() {
+fn without_a_page_a_list_is_a_plain_array() {
     conformance_in_vhost(with_queues(|vhost| {
         assert_eq!(
             ask(vhost, "page_size=2&columns=name")
@@ -57,7 +57,7 @@ fn without_a_page_a_list_is_plain() {
 }
 
 #[test]
-fn a_page_behind_the_last_is_refused() {
+fn a_page_after_the_last_is_refused() {
     conformance_in_vhost(with_queues(|vhost| {
         let answer = ask(vhost, "page=9&page_size=2");
         let reason = json!("Page out of range, page: 9 page size: 2, len: 6");
@@ -65,20 +65,20 @@ fn a_page_behind_the_last_is_refused() {
     }));
 }
 
-// rabbitmq: whoever asks for the next page until one is empty comes to an end
+// rabbitmq: clients may request pages until one is empty.
 #[test]
-fn the_page_behind_a_full_last_one_is_empty() {
+fn the_page_after_a_full_last_one_is_empty() {
     conformance_in_vhost(with_queues(|vhost| {
-        let came = ask(vhost, "page=4&page_size=2").body;
+        let received = ask(vhost, "page=4&page_size=2").body;
         assert_eq!(
-            (&came["items"], &came["page_count"]),
+            (&received["items"], &received["page_count"]),
             (&json!([]), &json!(3))
         );
     }));
 }
 
 #[test]
-fn pages_that_cannot_be_are_refused() {
+fn invalid_page_parameters_are_refused() {
     conformance_in_vhost(|vhost| {
         let invalid = |query: &str, shown: &str| {
             let reason = json!(format!("Invalid pagination parameters: {shown}"));
@@ -99,7 +99,7 @@ fn pages_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn a_name_filters_by_a_part_in_any_case() {
+fn the_name_filter_matches_substrings_ignoring_case() {
     conformance_in_vhost(with_queues(|vhost| {
         assert_eq!(names(vhost, "page=1&name=AGE-A&columns=name"), ["page-a"]);
         assert_eq!(names(vhost, "page=1&name=nothing&columns=name"), [""; 0]);
@@ -107,7 +107,7 @@ fn a_name_filters_by_a_part_in_any_case() {
 }
 
 #[test]
-fn a_name_may_be_an_expression() {
+fn the_name_filter_may_be_a_regex() {
     conformance_in_vhost(with_queues(|vhost| {
         let matching = names(
             vhost,
@@ -123,13 +123,13 @@ fn a_name_may_be_an_expression() {
     }));
 }
 
-// kedacore/keda asks this way.
+// kedacore/keda sends this query.
 #[test]
-fn an_expression_without_pagination_still_answers_items() {
+fn a_regex_query_without_pagination_still_returns_items() {
     conformance_in_vhost(with_queues(|vhost| {
         let query = "page=1&use_regex=true&pagination=false&name=%5Epage&page_size=100";
-        let came = ask(vhost, query).body;
-        assert_eq!(all(&came["items"], "name").len(), 5);
+        let received = ask(vhost, query).body;
+        assert_eq!(all(&received["items"], "name").len(), 5);
     }));
 }
 
@@ -154,7 +154,7 @@ fn columns_leave_only_what_is_asked_for() {
 
 // rabbitmq: what monitoring scripts ask for
 #[test]
-fn columns_reach_into_lists() {
+fn columns_select_fields_inside_arrays() {
     conformance_in_vhost(|vhost| {
         let ask = |query: &str| vhost.http.get(query);
         let whole = ask("/api/overview")["listeners"].clone();
@@ -163,13 +163,13 @@ fn columns_reach_into_lists() {
             .iter()
             .map(|listener| json!({"port": listener["port"], "protocol": listener["protocol"]}))
             .collect();
-        let came = ask("/api/overview?columns=listeners.port,listeners.protocol");
-        assert_eq!(came, json!({ "listeners": wanted }));
+        let received = ask("/api/overview?columns=listeners.port,listeners.protocol");
+        assert_eq!(received, json!({ "listeners": wanted }));
     });
 }
 
 #[test]
-fn every_list_of_things_can_be_asked_for_by_page() {
+fn resource_lists_support_pagination() {
     conformance_in_vhost(|vhost| {
         for path in [
             "/api/exchanges",
@@ -179,17 +179,17 @@ fn every_list_of_things_can_be_asked_for_by_page() {
             &vhost.path("queues", ""),
             &vhost.path("exchanges", ""),
         ] {
-            let came = vhost.http.get(&format!("{path}?page=1&page_size=5"));
+            let received = vhost.http.get(&format!("{path}?page=1&page_size=5"));
             assert!(
-                came["items"].is_array() && came["page_count"].is_u64(),
-                "{path}: {came}"
+                received["items"].is_array() && received["page_count"].is_u64(),
+                "{path}: {received}"
             );
         }
     });
 }
 
 #[test]
-fn a_page_behind_the_last_one_that_was_found_reports_how_many_there_are() {
+fn a_page_out_of_range_reports_the_filtered_count() {
     conformance_in_vhost(with_queues(|vhost| {
         let reason = "Page out of range, page: 2 page size: 100, len: 5";
         let refused = ask(vhost, "page=2&name=page-");
@@ -199,7 +199,7 @@ fn a_page_behind_the_last_one_that_was_found_reports_how_many_there_are() {
 }
 
 #[test]
-fn connections_and_channels_of_one_vhost_are_not_cut_into_pages() {
+fn connections_and_channels_of_one_vhost_are_not_paginated() {
     conformance_in_vhost(|vhost| {
         for list in ["connections", "channels"] {
             let path = format!("{}?page=1", vhost.path("vhosts", list));

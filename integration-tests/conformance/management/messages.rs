@@ -1,4 +1,4 @@
-//! Publishing and getting over HTTP, as people do who look what is going on.
+//! Publishing and getting messages over HTTP, as operators do when they troubleshoot.
 
 use integration_tests::http::Answer;
 use integration_tests::{
@@ -31,7 +31,7 @@ fn get(vhost: &Vhost<'_>, count: i32, mode: &str) -> Json {
 }
 
 #[test]
-fn a_publish_reports_whether_a_queue_took_it() {
+fn a_publish_reports_whether_it_was_routed() {
     conformance_in_vhost(with_queue(|vhost| {
         for (key, routed) in [("q", true), ("none", false)] {
             let answer = publish(vhost, key, "body", &json!({}));
@@ -59,7 +59,7 @@ fn a_payload_may_be_base64() {
 }
 
 #[test]
-fn all_properties_go_there_and_back() {
+fn all_properties_survive_a_round_trip() {
     conformance_in_vhost(with_queue(|vhost| {
         let properties = json!({"content_type": "text/plain", "content_encoding": "e",
             "headers": {"n": 5, "s": "x", "b": true, "f": 1.5, "l": [1, "a"], "t": {"k": 1}},
@@ -81,7 +81,7 @@ fn all_properties_go_there_and_back() {
 }
 
 #[test]
-fn a_publish_must_say_everything() {
+fn a_publish_with_a_missing_field_is_refused() {
     conformance_in_vhost(with_queue(|vhost| {
         let body = json!({"properties": {}, "routing_key": "q", "payload": ""});
         let answer = vhost.post("exchanges", "amq.default/publish", &body);
@@ -90,7 +90,7 @@ fn a_publish_must_say_everything() {
 }
 
 #[test]
-fn properties_of_another_type_than_theirs_are_refused() {
+fn properties_of_the_wrong_type_are_refused() {
     conformance_in_vhost(with_queue(|vhost| {
         for (name, value, reason) in [
             ("expiration", json!(5), "not_string"),
@@ -123,7 +123,7 @@ fn nothing_is_sent_when_amqp_would_refuse_it() {
 }
 
 #[test]
-fn what_amqp_refuses_is_reported_with_its_code() {
+fn an_amqp_error_is_reported_with_its_code() {
     conformance_in_vhost(with_queue(|vhost| {
         let answer = publish(vhost, "q", "", &json!({"expiration": "soon"}));
         let reason = "406 PRECONDITION_FAILED - invalid expiration 'soon': no_integer";
@@ -132,7 +132,7 @@ fn what_amqp_refuses_is_reported_with_its_code() {
 }
 
 #[test]
-fn a_payload_that_is_no_text_in_json_is_refused() {
+fn a_payload_that_is_not_a_json_string_is_refused() {
     conformance_in_vhost(with_queue(|vhost| {
         let body = json!({"properties": {}, "routing_key": "q", "payload": 5,
             "payload_encoding": "string"});
@@ -143,7 +143,7 @@ fn a_payload_that_is_no_text_in_json_is_refused() {
 }
 
 #[test]
-fn publishing_to_and_getting_from_what_is_missing_is_404() {
+fn a_missing_exchange_or_queue_is_404_for_publish_and_get() {
     conformance_in_vhost(|vhost| {
         let body = json!({"properties": {}, "routing_key": "q", "payload": "",
             "payload_encoding": "string"});
@@ -193,7 +193,7 @@ fn getting_with_requeue_leaves_messages_of_quorum_queues_in_their_order() {
 }
 
 #[test]
-fn getting_without_requeue_takes_messages() {
+fn getting_without_requeue_removes_messages() {
     conformance_in_vhost(with_queue(|vhost| {
         let channel = vhost.channel();
         channel.put_all("q", ["1", "2", "3"]);
@@ -245,7 +245,7 @@ fn a_quorum_queue_counts_a_reject_and_not_a_nack() {
 }
 
 #[test]
-fn a_payload_that_is_no_text_comes_as_base64_and_may_be_cut() {
+fn get_returns_binary_payloads_as_base64_and_can_truncate() {
     conformance_in_vhost(with_queue(|vhost| {
         let channel = vhost.channel();
         channel.publish(&Publication::to_queue("q", [0xFF, 0xFE]));
@@ -268,7 +268,7 @@ fn a_payload_that_is_no_text_comes_as_base64_and_may_be_cut() {
 }
 
 #[test]
-fn headers_of_odd_types_are_reported() {
+fn headers_of_unusual_types_are_reported() {
     conformance_in_vhost(with_queue(|vhost| {
         let properties = Properties {
             delivery_mode: Some(TRANSIENT),

@@ -1,4 +1,4 @@
-//! Metrics: the text that scrapers read, whatever the names of things are.
+//! Prometheus metrics: a valid text format for any resource name, and the expected samples.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,25 +27,25 @@ fn parse(text: &str) -> Vec<Sample> {
         if let Some(comment) = line.strip_prefix('#') {
             let mut words = comment.split_whitespace();
             if words.next() == Some("TYPE") {
-                assert!(types.insert(words.next()), "a second type: {line}");
+                assert!(types.insert(words.next()), "duplicate TYPE line: {line}");
             }
             continue;
         }
-        let sample = sample(line).unwrap_or_else(|| panic!("no sample: {line}"));
+        let sample = sample(line).unwrap_or_else(|| panic!("invalid sample: {line}"));
         let identity = (sample.name.clone(), sample.labels.clone());
-        assert!(seen.insert(identity), "a sample twice: {line}");
+        assert!(seen.insert(identity), "duplicate sample: {line}");
         samples.push(sample);
     }
     samples
 }
 
 fn is_name(text: &str) -> bool {
-    let rest_is_fine = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
-    text.starts_with(|c: char| rest_is_fine(c) && !c.is_ascii_digit())
-        && text.chars().all(rest_is_fine)
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
+    text.starts_with(|c: char| is_name_char(c) && !c.is_ascii_digit())
+        && text.chars().all(is_name_char)
 }
 
-/// A name, labels, a value.
+/// Parses one line: a name, optional labels and a value.
 fn sample(line: &str) -> Option<Sample> {
     let name_end = line.find(['{', ' '])?;
     let (name, rest) = line.split_at(name_end);
@@ -62,25 +62,25 @@ fn sample(line: &str) -> Option<Sample> {
     })
 }
 
-/// Labels up to the closing brace, each name once, and what follows.
+/// Parses labels up to the closing brace, refusing duplicates. Also returns the remaining text.
 fn labels(text: &str) -> Option<(BTreeMap<String, String>, &str)> {
     let mut labels = BTreeMap::new();
     let mut rest = text;
     loop {
-        if let Some(behind) = rest.strip_prefix('}') {
-            return Some((labels, behind));
+        if let Some(after) = rest.strip_prefix('}') {
+            return Some((labels, after));
         }
         let (name, quoted) = rest.split_once("=\"")?;
-        let (value, behind) = unquoted(quoted)?;
+        let (value, after) = unquoted(quoted)?;
         let is_first = labels.insert(name.to_owned(), value).is_none();
         if !is_name(name) || !is_first {
             return None;
         }
-        rest = behind.strip_prefix(',').unwrap_or(behind);
+        rest = after.strip_prefix(',').unwrap_or(after);
     }
 }
 
-/// A label's value up to its closing quote, and what follows.
+/// Parses a label value up to its closing quote. Also returns the remaining text.
 fn unquoted(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut letters = text.char_indices();
@@ -112,12 +112,12 @@ fn scrape(metrics: Http, path: &str) -> Vec<Sample> {
     samples
 }
 
-const ODD: [&str; 4] = ["with \"quotes\"", "back\\slash", "žena", "plain"];
+const NAMES: [&str; 4] = ["with \"quotes\"", "back\\slash", "žena", "plain"];
 
-/// Queues of odd names, one of them with a consumer that holds a message.
+/// Declares queues with unusual names. One has a consumer with an unacked message.
 fn fill(vhost: &Vhost<'_>) -> integration_tests::Channel {
     let channel = vhost.channel();
-    for queue in ODD {
+    for queue in NAMES {
         channel.declare(&QueueSpec::durable(queue));
     }
     channel.declare(&QueueSpec::quorum("quorum"));
@@ -130,12 +130,9 @@ fn fill(vhost: &Vhost<'_>) -> integration_tests::Channel {
 }
 
 #[test]
-fn every_endpoint_is_read_by_a_strict_reader() {
+fn every_endpoint_passes_a_strict_parser() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost
-            .ctx
-            .metrics("every_endpoint_is_read_by_a_strict_reader")
-        else {
+        let Some(metrics) = vhost.ctx.metrics("every_endpoint_passes_a_strict_parser") else {
             return;
         };
         let _channel = fill(vhost);
@@ -158,9 +155,9 @@ fn every_endpoint_is_read_by_a_strict_reader() {
 }
 
 #[test]
-fn names_come_through_labels_unharmed() {
+fn names_are_preserved_in_labels() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost.ctx.metrics("names_come_through_labels_unharmed") else {
+        let Some(metrics) = vhost.ctx.metrics("names_are_preserved_in_labels") else {
             return;
         };
         let _channel = fill(vhost);
@@ -168,7 +165,11 @@ fn names_come_through_labels_unharmed() {
             "/metrics/detailed?family=queue_coarse_metrics&vhost={}",
             vhost.name
         );
-        let wanted: BTreeSet<String> = ODD.iter().chain(&["quorum"]).map(|q| (*q).into()).collect();
+        let wanted: BTreeSet<String> = NAMES
+            .iter()
+            .chain(&["quorum"])
+            .map(|q| (*q).into())
+            .collect();
         expect_soon("queues in labels", &wanted, || {
             let samples = scrape(metrics, &path).into_iter();
             samples
@@ -275,9 +276,9 @@ fn every_family_of_queues_reports_their_types() {
 }
 
 #[test]
-fn aggregated_metrics_name_no_queue() {
+fn aggregated_metrics_have_no_queue_label() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost.ctx.metrics("aggregated_metrics_name_no_queue") else {
+        let Some(metrics) = vhost.ctx.metrics("aggregated_metrics_have_no_queue_label") else {
             return;
         };
         let _channel = fill(vhost);
@@ -299,13 +300,13 @@ fn aggregated_metrics_name_no_queue() {
     });
 }
 
-// What has happened stays so: else rates jump whenever a queue is deleted.
+// Counters must never decrease, or rates would jump whenever a queue is deleted.
 #[test]
-fn sums_do_not_fall_when_a_queue_and_an_exchange_go() {
+fn totals_do_not_fall_when_resources_are_deleted() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
             .ctx
-            .metrics("sums_do_not_fall_when_a_queue_and_an_exchange_go")
+            .metrics("totals_do_not_fall_when_resources_are_deleted")
         else {
             return;
         };
@@ -322,12 +323,12 @@ fn sums_do_not_fall_when_a_queue_and_an_exchange_go() {
         channel.sync();
         let sums = || -> BTreeMap<String, f64> {
             let samples = scrape(metrics, "/metrics").into_iter();
-            let passed = samples.filter(|sample| {
+            let totals = samples.filter(|sample| {
                 let of_queues = sample.name.starts_with("rabbitmq_queue_");
                 let is_sum = of_queues || sample.name.starts_with("rabbitmq_exchange_");
                 is_sum && sample.name.ends_with("_total") && sample.labels.is_empty()
             });
-            passed.map(|sample| (sample.name, sample.value)).collect()
+            totals.map(|sample| (sample.name, sample.value)).collect()
         };
         let before = sums();
         assert!(before.len() > 8, "{before:?}");
@@ -358,25 +359,22 @@ fn a_family_that_is_unknown_adds_nothing() {
 }
 
 #[test]
-fn the_root_of_the_metrics_listener_is_nothing() {
+fn the_root_of_the_metrics_listener_is_404() {
     conformance_in_vhost(|vhost| {
-        let Some(metrics) = vhost
-            .ctx
-            .metrics("the_root_of_the_metrics_listener_is_nothing")
-        else {
+        let Some(metrics) = vhost.ctx.metrics("the_root_of_the_metrics_listener_is_404") else {
             return;
         };
         assert_eq!(metrics.request("GET", "/").as_nobody().send().status, 404);
     });
 }
 
-// rabbitmq: what passed through a channel is told for each queue and exchange apart.
+// rabbitmq: a channel's message counts are reported per queue and per exchange.
 #[test]
-fn what_passed_is_reported_by_exchange_and_by_queue() {
+fn traffic_is_reported_by_exchange_and_by_queue() {
     conformance_in_vhost(|vhost| {
         let Some(metrics) = vhost
             .ctx
-            .metrics("what_passed_is_reported_by_exchange_and_by_queue")
+            .metrics("traffic_is_reported_by_exchange_and_by_queue")
         else {
             return;
         };
@@ -427,7 +425,7 @@ fn what_passed_is_reported_by_exchange_and_by_queue() {
         ] {
             for (name, labels, count) in &expected {
                 let name = format!("{prefix}{name}");
-                let look = || {
+                let read_values = || {
                     let samples = scrape(metrics, &path);
                     let wanted = samples.iter().filter(|sample| {
                         let has = |(key, value): &(&str, &str)| {
@@ -438,7 +436,7 @@ fn what_passed_is_reported_by_exchange_and_by_queue() {
                     });
                     wanted.map(|sample| sample.value).collect::<Vec<_>>()
                 };
-                expect_soon(&format!("{name} {labels:?}"), &vec![*count], look);
+                expect_soon(&format!("{name} {labels:?}"), &vec![*count], read_values);
             }
         }
     });

@@ -26,37 +26,37 @@ mod vhosts;
 use integration_tests::http::Answer;
 use serde_json::{Value as Json, json};
 
-/// The answer to a path of something that is not there.
+/// Asserts the 404 response for a missing resource.
 #[track_caller]
 fn expect_missing(answer: &Answer) {
     let wanted = (404, "Object Not Found", &json!("Not Found"));
     assert_eq!(answer.refusal(), wanted);
 }
 
-/// A refusal of what a request says.
+/// Asserts a 400 response with this reason.
 #[track_caller]
 fn expect_bad(answer: &Answer, reason: &str) {
     assert_eq!(answer.refusal(), (400, "bad_request", &json!(reason)));
 }
 
-/// A refusal for want of rights.
+/// Asserts the 401 response for insufficient permissions.
 #[track_caller]
 fn expect_unauthorised(answer: &Answer, reason: &str) {
     assert_eq!(answer.refusal(), (401, "not_authorised", &json!(reason)));
 }
 
-/// One field of each thing in a list, in order.
+/// Returns `field` of each item in `list`, sorted.
 fn all(list: &Json, field: &str) -> Vec<Json> {
-    let things = list.as_array().into_iter().flatten();
-    let mut found: Vec<Json> = things.map(|thing| thing[field].clone()).collect();
+    let items = list.as_array().into_iter().flatten();
+    let mut found: Vec<Json> = items.map(|item| item[field].clone()).collect();
     found.sort_by_key(Json::to_string);
     found
 }
 
-/// These fields of a thing.
-fn fields(thing: &Json, names: &[&str]) -> Json {
+/// Returns an object with only the named fields of `item`.
+fn fields(item: &Json, names: &[&str]) -> Json {
     let names = names.iter();
     names
-        .map(|name| ((*name).to_owned(), thing[*name].clone()))
+        .map(|name| ((*name).to_owned(), item[*name].clone()))
         .collect()
 }

@@ -4,7 +4,7 @@ use integration_tests::http::Http;
 use integration_tests::{TestContext, conformance, expect_soon};
 use serde_json::{Value as Json, json};
 
-/// Runs a test with the HTTP API of the shared broker.
+/// Evaluates to the shared broker's HTTP client, or returns from the test if there is none.
 macro_rules! with_http {
     ($ctx:ident, $name:literal) => {
         match $ctx.http($name) {
@@ -141,9 +141,9 @@ fn the_cluster_has_one_name_everywhere() {
 }
 
 #[test]
-fn a_version_is_a_text() {
+fn the_version_is_a_string() {
     conformance(|ctx| {
-        let http = with_http!(ctx, "a_version_is_a_text");
+        let http = with_http!(ctx, "the_version_is_a_string");
         let version = get(http, "/api/version");
         assert!(
             version
@@ -155,9 +155,9 @@ fn a_version_is_a_text() {
 }
 
 #[test]
-fn a_healthy_broker_reports_it() {
+fn a_healthy_broker_passes_its_checks() {
     conformance(|ctx| {
-        let http = with_http!(ctx, "a_healthy_broker_reports_it");
+        let http = with_http!(ctx, "a_healthy_broker_passes_its_checks");
         for check in [
             "alarms",
             "local-alarms",
@@ -172,7 +172,7 @@ fn a_healthy_broker_reports_it() {
             "protocol-listener/amqp",
             "certificate-expiration/1/days",
         ] {
-            // Other tests take virtual hosts down, which a check may see half gone.
+            // Other tests delete virtual hosts, and a check may see one that is partly deleted.
             expect_soon(check, &(200, json!("ok")), || {
                 let answer = http.send("GET", &format!("/api/health/checks/{check}"), None);
                 (answer.status, answer.body["status"].clone())
@@ -182,9 +182,9 @@ fn a_healthy_broker_reports_it() {
 }
 
 #[test]
-fn a_port_that_nobody_serves_fails_its_check() {
+fn a_port_without_a_listener_fails_its_check() {
     conformance(|ctx| {
-        let http = with_http!(ctx, "a_port_that_nobody_serves_fails_its_check");
+        let http = with_http!(ctx, "a_port_without_a_listener_fails_its_check");
         let check = |port: &Json| {
             http.send(
                 "GET",
@@ -203,9 +203,9 @@ fn a_port_that_nobody_serves_fails_its_check() {
 }
 
 #[test]
-fn a_protocol_that_nobody_speaks_fails_its_check() {
+fn a_protocol_without_a_listener_fails_its_check() {
     conformance(|ctx| {
-        let http = with_http!(ctx, "a_protocol_that_nobody_speaks_fails_its_check");
+        let http = with_http!(ctx, "a_protocol_without_a_listener_fails_its_check");
         let answer = http.send("GET", "/api/health/checks/protocol-listener/bogus", None);
         assert_eq!(answer.status, 503);
         assert_eq!(answer.body["missing"], json!(["bogus"]));
@@ -231,9 +231,9 @@ fn an_unknown_unit_of_time_is_refused_with_the_known_ones() {
 }
 
 #[test]
-fn a_vhost_is_alive_when_a_message_goes_round() {
+fn the_aliveness_test_succeeds() {
     conformance(|ctx| {
-        let http = with_http!(ctx, "a_vhost_is_alive_when_a_message_goes_round");
+        let http = with_http!(ctx, "the_aliveness_test_succeeds");
         assert_eq!(
             get(http, "/api/aliveness-test/%2F"),
             json!({"status": "ok"})

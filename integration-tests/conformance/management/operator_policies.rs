@@ -1,25 +1,25 @@
-//! Operator policies: how they join a policy, and where they are shown.
+//! Operator policies: how they merge with a policy, and where they are listed.
 
 use integration_tests::{QueueSpec, Vhost, conformance_in_vhost};
 use serde_json::{Value as Json, json};
 
 use super::{all, expect_missing};
 
-/// Checks what a policy and an operator policy come to for the queue `q`.
+/// Sets a policy and an operator policy, and asserts the effective definition of queue `q`.
 #[track_caller]
-fn expect_joined(vhost: &Vhost<'_>, policy: &Json, operators: &Json, joined: &Json) {
+fn expect_merged(vhost: &Vhost<'_>, policy: &Json, operators: &Json, merged: &Json) {
     vhost.policy("user", "^q$", 0, policy);
     vhost.operator_policy("operator", "^q$", operators);
     let wanted = json!({"policy": "user", "operator_policy": "operator",
-        "effective_policy_definition": joined});
+        "effective_policy_definition": merged});
     vhost.expect_fields("queues", "q", &wanted);
 }
 
 #[test]
-fn limits_become_the_smaller_and_the_rest_adds_up() {
+fn the_smaller_limit_wins_and_other_keys_are_merged() {
     conformance_in_vhost(|vhost| {
         vhost.channel().declare(&QueueSpec::durable("q"));
-        expect_joined(
+        expect_merged(
             vhost,
             &json!({"max-length": 9, "message-ttl": 5000, "expires": 100_000}),
             &json!({"max-length": 2, "message-ttl": 50_000, "max-length-bytes": 7}),
@@ -30,10 +30,10 @@ fn limits_become_the_smaller_and_the_rest_adds_up() {
 }
 
 #[test]
-fn the_operators_overflow_counts() {
+fn the_operator_policys_overflow_wins() {
     conformance_in_vhost(|vhost| {
         vhost.channel().declare(&QueueSpec::durable("q"));
-        expect_joined(
+        expect_merged(
             vhost,
             &json!({"overflow": "reject-publish"}),
             &json!({"overflow": "drop-head"}),
@@ -43,29 +43,29 @@ fn the_operators_overflow_counts() {
 }
 
 #[test]
-fn a_delivery_limit_beats_none_and_none_does_not_beat_a_limit() {
+fn a_finite_delivery_limit_wins_over_an_unlimited_one() {
     conformance_in_vhost(|vhost| {
         vhost.channel().declare(&QueueSpec::quorum("q"));
-        for (policy, operators, joined) in [(-1, 4, 4), (9, 4, 4), (9, -4, 9)] {
+        for (policy, operators, merged) in [(-1, 4, 4), (9, 4, 4), (9, -4, 9)] {
             let limit = |limit: i32| json!({"delivery-limit": limit});
-            expect_joined(vhost, &limit(policy), &limit(operators), &limit(joined));
+            expect_merged(vhost, &limit(policy), &limit(operators), &limit(merged));
         }
     });
 }
 
 #[test]
-fn the_larger_group_counts() {
+fn the_larger_group_size_wins() {
     conformance_in_vhost(|vhost| {
         vhost.channel().declare(&QueueSpec::quorum("q"));
         for (policy, operators) in [(3, 5), (5, 3)] {
             let size = |size: i32| json!({"target-group-size": size});
-            expect_joined(vhost, &size(policy), &size(operators), &size(5));
+            expect_merged(vhost, &size(policy), &size(operators), &size(5));
         }
     });
 }
 
 #[test]
-fn an_operator_policy_counts_alone_too() {
+fn an_operator_policy_applies_without_a_policy() {
     conformance_in_vhost(|vhost| {
         vhost.channel().declare(&QueueSpec::durable("q"));
         vhost.operator_policy("operator", "^q$", &json!({"max-length": 4}));
@@ -76,7 +76,7 @@ fn an_operator_policy_counts_alone_too() {
 }
 
 #[test]
-fn an_operator_policy_with_a_key_of_another_type_is_passed_over() {
+fn an_operator_policy_with_a_key_of_another_queue_type_is_skipped() {
     conformance_in_vhost(|vhost| {
         vhost.channel().declare(&QueueSpec::durable("q"));
         vhost.operator_policy("operator", "^q$", &json!({"delivery-limit": 4}));
@@ -88,7 +88,7 @@ fn an_operator_policy_with_a_key_of_another_type_is_passed_over() {
 }
 
 #[test]
-fn the_two_kinds_are_listed_apart() {
+fn operator_policies_are_listed_separately() {
     conformance_in_vhost(|vhost| {
         vhost.policy("user", "", 0, &json!({"max-length": 9}));
         vhost.operator_policy("operator", "", &json!({"max-length": 9}));
@@ -103,7 +103,7 @@ fn the_two_kinds_are_listed_apart() {
 }
 
 #[test]
-fn keys_that_are_not_the_operators_are_refused() {
+fn keys_not_allowed_in_operator_policies_are_refused() {
     conformance_in_vhost(|vhost| {
         for key in ["dead-letter-exchange", "alternate-exchange", "bogus"] {
             let body = json!({"pattern": "", "definition": {key: "x"}});

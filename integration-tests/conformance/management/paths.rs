@@ -1,4 +1,4 @@
-//! Paths, methods and bodies that are not as they should be.
+//! Escaping in paths, and invalid paths, methods and bodies.
 
 use integration_tests::http::Http;
 use integration_tests::{conformance, conformance_in_vhost};
@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{expect_bad, expect_missing};
 
 #[test]
-fn what_is_missing_is_404_with_an_error_and_a_reason() {
+fn a_missing_resource_is_404_with_an_error_and_a_reason() {
     conformance_in_vhost(|vhost| {
         let lists = [
             "queues",
@@ -61,9 +61,9 @@ fn a_put_into_a_missing_vhost_reports_it() {
 }
 
 #[test]
-fn the_default_vhost_is_a_slash_with_an_escape() {
+fn the_default_vhost_is_a_percent_encoded_slash() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("the_default_vhost_is_a_slash_with_an_escape") else {
+        let Some(http) = ctx.http("the_default_vhost_is_a_percent_encoded_slash") else {
             return;
         };
         assert_eq!(http.get("/api/vhosts/%2F")["name"], "/");
@@ -72,7 +72,7 @@ fn the_default_vhost_is_a_slash_with_an_escape() {
 }
 
 #[test]
-fn names_of_any_letters_are_one_element_of_a_path() {
+fn any_name_can_be_encoded_as_one_path_segment() {
     conformance_in_vhost(|vhost| {
         for (escaped, name) in [
             ("a%2Fb", "a/b"),
@@ -92,20 +92,20 @@ fn names_of_any_letters_are_one_element_of_a_path() {
     });
 }
 
-/// Whether a method is refused, and which ones are told instead.
+/// Asserts that `verb` gets a 405 whose Allow header lists `allowed`.
 #[track_caller]
-fn expect_method_refused(http: Http, verb: &str, path: &str, instead: &str) {
+fn expect_method_refused(http: Http, verb: &str, path: &str, allowed: &str) {
     let answer = http.request(verb, path).send();
     assert_eq!(answer.status, 405, "{verb} {path}");
     let allow = answer
         .header("allow")
         .unwrap_or_default()
         .to_ascii_uppercase();
-    assert!(allow.contains(instead), "{verb} {path}: {allow}");
+    assert!(allow.contains(allowed), "{verb} {path}: {allow}");
 }
 
 #[test]
-fn a_method_that_a_path_does_not_have_is_405() {
+fn an_unsupported_method_is_405() {
     conformance_in_vhost(|vhost| {
         let queue = vhost.path("queues", "q");
         expect_method_refused(vhost.http, "POST", &queue, "PUT");
@@ -130,7 +130,7 @@ fn head_answers_like_get_without_a_body() {
 }
 
 #[test]
-fn a_body_that_is_no_object_is_refused() {
+fn a_body_that_is_not_an_object_is_refused() {
     conformance_in_vhost(|vhost| {
         for body in ["{\"durable\": tru", "[]", "{"] {
             let request = vhost.request("PUT", "queues", "q").octets(body);
@@ -141,7 +141,7 @@ fn a_body_that_is_no_object_is_refused() {
 }
 
 #[test]
-fn a_truth_value_that_is_none_is_refused() {
+fn an_invalid_boolean_is_refused() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("queues", "q", &json!({"durable": "yes"}));
         let reason = json!(["not_boolean", "yes"]);
@@ -150,7 +150,7 @@ fn a_truth_value_that_is_none_is_refused() {
 }
 
 #[test]
-fn null_is_no_truth_value_and_no_argument() {
+fn null_is_refused_as_a_boolean_and_in_arguments() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("queues", "q", &json!({"durable": null}));
         let reason = json!(["not_boolean", null]);

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::{all, expect_bad, expect_missing};
 
 #[test]
-fn permissions_are_made_shown_and_taken_away() {
+fn permissions_can_be_set_read_and_deleted() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let rights = json!({"configure": "^a", "write": "", "read": ".*"});
@@ -23,7 +23,7 @@ fn permissions_are_made_shown_and_taken_away() {
 }
 
 #[test]
-fn all_three_patterns_must_be_there() {
+fn all_three_patterns_are_required() {
     conformance_in_vhost(|vhost| {
         let answer = vhost.put("permissions", &vhost.user(""), &json!({"configure": ""}));
         expect_bad(&answer, "[{key_missing,write},{key_missing,read}]");
@@ -31,7 +31,7 @@ fn all_three_patterns_must_be_there() {
 }
 
 #[test]
-fn a_pattern_that_is_none_is_refused() {
+fn an_invalid_pattern_is_refused() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let before = vhost.get("permissions", &user);
@@ -43,7 +43,7 @@ fn a_pattern_that_is_none_is_refused() {
 }
 
 #[test]
-fn permissions_of_nobody_or_nowhere_are_refused() {
+fn permissions_for_a_missing_user_or_vhost_are_refused() {
     conformance_in_vhost(|vhost| {
         let rights = json!({"configure": "", "write": "", "read": ""});
         let nobody = vhost.put("permissions", "nobody.at.all", &rights);
@@ -56,7 +56,7 @@ fn permissions_of_nobody_or_nowhere_are_refused() {
 }
 
 #[test]
-fn whoever_makes_a_vhost_may_use_it() {
+fn creating_a_vhost_grants_access_to_it() {
     conformance_in_vhost(|vhost| {
         let wanted = json!([{"user": "guest", "vhost": vhost.name, "configure": ".*",
             "write": ".*", "read": ".*"}]);

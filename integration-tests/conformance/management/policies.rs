@@ -1,11 +1,11 @@
-//! Policies over HTTP: what is taken, what is refused, what is shown.
+//! Policies over HTTP: validation, defaults and listing.
 
 use integration_tests::{Vhost, conformance_in_vhost};
 use serde_json::{Value as Json, json};
 
 use super::{expect_bad, expect_missing};
 
-/// A policy that is fine but for these fields; null takes one away.
+/// Returns a valid policy with these fields replaced; null removes a field.
 fn policy(changed: &Json) -> Json {
     let mut policy = json!({"pattern": ".*", "definition": {"max-length": 5}, "priority": 0,
         "apply-to": "queues"});
@@ -51,7 +51,7 @@ fn numbers_out_of_their_range_are_refused() {
 }
 
 #[test]
-fn values_out_of_their_list_are_refused_with_rabbitmqs_text() {
+fn unsupported_values_are_refused_with_rabbitmqs_text() {
     conformance_in_vhost(|vhost| {
         for (definition, text) in [
             (
@@ -86,7 +86,7 @@ fn keys_that_are_unknown_are_named() {
 }
 
 #[test]
-fn a_priority_of_queues_is_no_key_of_policies() {
+fn argument_only_settings_are_refused_in_policies() {
     conformance_in_vhost(|vhost| {
         for key in ["max-priority", "single-active-consumer"] {
             let definition = json!({ key: 5 });
@@ -132,7 +132,7 @@ fn values_of_a_wrong_type_are_refused() {
 }
 
 #[test]
-fn an_empty_definition_is_none() {
+fn an_empty_definition_is_refused() {
     conformance_in_vhost(|vhost| {
         expect_invalid(vhost, &json!({}), "no policy provided\n");
     });
@@ -151,7 +151,7 @@ fn fields_that_are_missing_are_named() {
 }
 
 #[test]
-fn fields_that_make_no_sense_are_refused() {
+fn invalid_fields_are_refused() {
     conformance_in_vhost(|vhost| {
         for (changed, text) in [
             (
@@ -176,7 +176,7 @@ fn fields_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn a_policy_is_made_changed_shown_and_taken_away() {
+fn a_policy_can_be_created_updated_read_and_deleted() {
     conformance_in_vhost(|vhost| {
         assert_eq!(vhost.put("policies", "p", &policy(&json!({}))).status, 201);
         let changed = policy(&json!({"priority": 7, "definition": {"message-ttl": 0}}));
@@ -191,7 +191,7 @@ fn a_policy_is_made_changed_shown_and_taken_away() {
 }
 
 #[test]
-fn what_is_left_out_is_all_and_0() {
+fn apply_to_defaults_to_all_and_priority_to_0() {
     conformance_in_vhost(|vhost| {
         let body = policy(&json!({"apply-to": null, "priority": null}));
         assert_eq!(vhost.put("policies", "p", &body).status, 201);
@@ -204,7 +204,7 @@ fn what_is_left_out_is_all_and_0() {
 }
 
 #[test]
-fn large_limits_are_taken() {
+fn large_limits_are_accepted() {
     conformance_in_vhost(|vhost| {
         let definition = json!({"max-length": 1_u64 << 40, "max-length-bytes": 1_u64 << 50});
         let body = policy(&json!({"definition": definition}));
@@ -214,7 +214,7 @@ fn large_limits_are_taken() {
 }
 
 #[test]
-fn values_that_need_more_words_are_refused_with_them() {
+fn some_invalid_values_are_refused_with_an_explanation() {
     conformance_in_vhost(|vhost| {
         for (definition, why) in [
             (

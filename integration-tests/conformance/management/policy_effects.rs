@@ -1,4 +1,4 @@
-//! What a policy does to queues and exchanges that are there already.
+//! The effects of a policy on existing queues and exchanges.
 
 use integration_tests::{
     Channel, ExchangeSpec, Publication, QueueSpec, Vhost, conformance_in_vhost, expect_soon,
@@ -6,7 +6,7 @@ use integration_tests::{
 use serde_json::{Value as Json, json};
 
 /// Makes a policy for the queue `q`, and waits until the queue has it.
-fn set(vhost: &Vhost<'_>, definition: &Json) {
+fn set_policy(vhost: &Vhost<'_>, definition: &Json) {
     vhost.policy("p", "^q$", 0, definition);
     vhost.expect_fields("queues", "q", &json!({"policy": "p"}));
 }
@@ -21,13 +21,13 @@ fn queue(vhost: &Vhost<'_>, kind: &str) -> Channel {
 const BOTH: [&str; 2] = ["classic", "quorum"];
 
 #[test]
-fn a_dead_letter_exchange_counts_for_messages_that_were_there() {
+fn a_dead_letter_exchange_applies_to_existing_messages() {
     for kind in BOTH {
         conformance_in_vhost(|vhost| {
             let channel = queue(vhost, kind);
             channel.put_all("q", ["early"]);
             channel.declare(&QueueSpec::durable("dead"));
-            set(
+            set_policy(
                 vhost,
                 &json!({"dead-letter-exchange": "", "dead-letter-routing-key": "dead"}),
             );
@@ -43,11 +43,11 @@ fn a_dead_letter_exchange_counts_for_messages_that_were_there() {
 }
 
 #[test]
-fn a_time_to_live_counts_for_new_messages() {
+fn a_ttl_applies_to_new_messages() {
     for kind in BOTH {
         conformance_in_vhost(|vhost| {
             let channel = queue(vhost, kind);
-            set(vhost, &json!({"message-ttl": 200}));
+            set_policy(vhost, &json!({"message-ttl": 200}));
             channel.put_all("q", ["short"]);
             channel.expect_ready("q", 0);
         });
@@ -68,7 +68,7 @@ fn an_idle_queue_expires() {
 }
 
 #[test]
-fn a_smaller_limit_drops_what_is_too_much_at_once() {
+fn a_smaller_limit_drops_excess_messages_at_once() {
     for kind in BOTH {
         conformance_in_vhost(|vhost| {
             let channel = queue(vhost, kind);
@@ -81,14 +81,14 @@ fn a_smaller_limit_drops_what_is_too_much_at_once() {
 }
 
 #[test]
-fn an_argument_decides_over_a_policy_where_nothing_is_smaller() {
+fn an_overflow_argument_wins_over_a_policy() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         let spec = QueueSpec::durable("q")
             .argument("x-max-length", 1)
             .argument("x-overflow", "reject-publish");
         channel.declare(&spec);
-        set(vhost, &json!({"overflow": "drop-head"}));
+        set_policy(vhost, &json!({"overflow": "drop-head"}));
         assert!(channel.publish_confirmed(&Publication::to_queue("q", "in")));
         assert!(!channel.publish_confirmed(&Publication::to_queue("q", "out")));
         assert_eq!(channel.take_all("q"), ["in"]);
@@ -96,10 +96,10 @@ fn an_argument_decides_over_a_policy_where_nothing_is_smaller() {
 }
 
 #[test]
-fn a_delivery_limit_counts_from_now_on() {
+fn a_delivery_limit_applies_to_an_existing_queue() {
     conformance_in_vhost(|vhost| {
         let channel = queue(vhost, "quorum");
-        set(vhost, &json!({"delivery-limit": 1}));
+        set_policy(vhost, &json!({"delivery-limit": 1}));
         channel.put_all("q", ["body"]);
         for _ in 0..2 {
             let got = channel.get_soon("q");
@@ -111,7 +111,7 @@ fn a_delivery_limit_counts_from_now_on() {
 }
 
 #[test]
-fn an_alternate_exchange_comes_and_goes_with_its_policy() {
+fn an_alternate_exchange_applies_while_its_policy_exists() {
     conformance_in_vhost(|vhost| {
         let channel = queue(vhost, "classic");
         channel.declare_exchange(&ExchangeSpec::durable("e", "direct"));
@@ -129,10 +129,10 @@ fn an_alternate_exchange_comes_and_goes_with_its_policy() {
 }
 
 #[test]
-fn a_changed_policy_counts_anew() {
+fn a_changed_policy_is_reapplied() {
     conformance_in_vhost(|vhost| {
         let channel = queue(vhost, "classic");
-        set(vhost, &json!({"max-length": 1}));
+        set_policy(vhost, &json!({"max-length": 1}));
         vhost.policy("p", "^q$", 0, &json!({"max-length": 3}));
         let body = Publication::to_queue("q", "body");
         expect_soon("messages in the queue", &3, || {

@@ -1,4 +1,4 @@
-//! Which policy a queue gets: by pattern, kind and priority, and only whole.
+//! Which policy applies to a queue: one is chosen by pattern, type and priority, as a whole.
 
 use integration_tests::{QueueSpec, Vhost, conformance_in_vhost};
 use serde_json::{Value as Json, json};
@@ -10,7 +10,7 @@ fn declare_both(vhost: &Vhost<'_>) {
     channel.declare(&QueueSpec::quorum("quorum"));
 }
 
-/// Waits until a queue has a policy of this name and this definition; an empty name is none.
+/// Waits until a queue has this policy and definition. An empty name means no policy.
 #[track_caller]
 fn expect_policy(vhost: &Vhost<'_>, queue: &str, name: &str, definition: &Json) {
     let name = if name.is_empty() {
@@ -23,7 +23,7 @@ fn expect_policy(vhost: &Vhost<'_>, queue: &str, name: &str, definition: &Json) 
 }
 
 #[test]
-fn the_next_policy_takes_over_when_one_goes() {
+fn the_next_policy_applies_when_one_is_deleted() {
     conformance_in_vhost(|vhost| {
         declare_both(vhost);
         vhost.policy(
@@ -44,11 +44,11 @@ fn the_next_policy_takes_over_when_one_goes() {
 }
 
 #[test]
-fn a_policy_with_a_key_that_the_queues_type_does_not_have_is_passed_over_whole() {
+fn a_policy_with_a_key_unsupported_by_the_queue_type_is_skipped() {
     conformance_in_vhost(|vhost| {
         declare_both(vhost);
         vhost.policy("low", "", 1, &json!({"max-length": 7}));
-        for (key, value, fits) in [
+        for (key, value, supported_by) in [
             ("delivery-limit", json!(3), "quorum"),
             ("max-in-memory-length", json!(3), "quorum"),
             ("target-group-size", json!(3), "quorum"),
@@ -59,7 +59,7 @@ fn a_policy_with_a_key_that_the_queues_type_does_not_have_is_passed_over_whole()
             let definition = json!({key: value, "max-length": 2});
             vhost.policy("high", "", 9, &definition);
             for queue in ["classic", "quorum"] {
-                if queue == fits {
+                if queue == supported_by {
                     expect_policy(vhost, queue, "high", &definition);
                 } else {
                     expect_policy(vhost, queue, "low", &json!({"max-length": 7}));
@@ -71,7 +71,7 @@ fn a_policy_with_a_key_that_the_queues_type_does_not_have_is_passed_over_whole()
 }
 
 #[test]
-fn keys_that_mean_nothing_to_a_queue_do_not_keep_a_policy_away() {
+fn a_policy_applies_despite_keys_that_the_queue_ignores() {
     conformance_in_vhost(|vhost| {
         declare_both(vhost);
         let definition = json!({"alternate-exchange": "x", "queue-leader-locator": "balanced",
@@ -100,7 +100,7 @@ fn a_policy_may_be_for_queues_of_one_type() {
 }
 
 #[test]
-fn a_policy_for_exchanges_is_none_for_queues() {
+fn a_policy_for_exchanges_does_not_apply_to_queues() {
     conformance_in_vhost(|vhost| {
         declare_both(vhost);
         vhost.policy("low", "", 1, &json!({"max-length": 7}));
@@ -113,7 +113,7 @@ fn a_policy_for_exchanges_is_none_for_queues() {
 }
 
 #[test]
-fn priorities_may_be_negative_and_broken() {
+fn priorities_may_be_negative_and_fractional() {
     conformance_in_vhost(|vhost| {
         declare_both(vhost);
         vhost.policy("low", "", -2, &json!({"max-length": 7}));
@@ -126,7 +126,7 @@ fn priorities_may_be_negative_and_broken() {
 }
 
 #[test]
-fn patterns_are_perls_and_found_anywhere_in_a_name() {
+fn patterns_are_perl_compatible_and_unanchored() {
     conformance_in_vhost(|vhost| {
         for (pattern, queue) in [
             ("ez", "freezer"),
@@ -145,9 +145,9 @@ fn patterns_are_perls_and_found_anywhere_in_a_name() {
     });
 }
 
-// What Java's Pattern.quote and its kin write.
+// Java's Pattern.quote and similar functions produce \Q...\E.
 #[test]
-fn a_pattern_may_quote_its_letters() {
+fn a_pattern_may_quote_literal_text() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         for queue in ["q.v+w", "qqv+w"] {
@@ -160,7 +160,7 @@ fn a_pattern_may_quote_its_letters() {
 }
 
 #[test]
-fn queues_with_a_name_from_the_broker_match_too() {
+fn server_named_queues_match_too() {
     conformance_in_vhost(|vhost| {
         vhost.policy("generated", "^amq\\.gen", 0, &json!({"max-length": 5}));
         let channel = vhost.channel();
@@ -170,7 +170,7 @@ fn queues_with_a_name_from_the_broker_match_too() {
 }
 
 #[test]
-fn a_policy_of_another_vhost_is_not_meant() {
+fn a_policy_of_another_vhost_does_not_apply() {
     conformance_in_vhost(|vhost| {
         let other = vhost.ctx.vhost(vhost.http);
         other.policy("theirs", "", 9, &json!({"max-length": 1}));

@@ -1,4 +1,4 @@
-//! Queues over HTTP: declaring, deleting, and what a queue tells of itself.
+//! Queues over HTTP: declaring, deleting, properties and statistics.
 
 use integration_tests::{
     ConsumerSpec, Properties, Publication, QueueSpec, Value, Vhost, conformance_in_vhost,
@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::{all, expect_bad, expect_missing, expect_unauthorised, fields};
 
-const STATIC: [&str; 6] = [
+const STATIC_FIELDS: [&str; 6] = [
     "name",
     "vhost",
     "type",
@@ -28,7 +28,7 @@ fn declare(vhost: &Vhost<'_>, name: &str, kind: &str) {
 }
 
 #[test]
-fn a_new_queue_reports_what_it_is_at_once() {
+fn a_new_queue_reports_its_properties_at_once() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         for kind in ["classic", "quorum"] {
@@ -36,7 +36,7 @@ fn a_new_queue_reports_what_it_is_at_once() {
             let queue = vhost.get("queues", kind);
             let wanted = json!({"name": kind, "vhost": vhost.name, "type": kind, "durable": true,
                 "auto_delete": false, "exclusive": false});
-            assert_eq!(fields(&queue, &STATIC), wanted);
+            assert_eq!(fields(&queue, &STATIC_FIELDS), wanted);
             assert_eq!(queue["arguments"], json!({"x-queue-type": kind}));
             assert!(queue["node"].is_string(), "{queue}");
         }
@@ -44,7 +44,7 @@ fn a_new_queue_reports_what_it_is_at_once() {
 }
 
 #[test]
-fn a_classic_queue_reports_persistent_messages_and_the_time_of_its_first() {
+fn a_classic_queue_reports_persistent_messages_and_the_head_timestamp() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "kept", "classic");
         let channel = vhost.channel();
@@ -165,7 +165,7 @@ fn an_exclusive_queue_names_its_owner() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         channel.declare(&QueueSpec::transient("q").exclusive());
-        expect_soon("the owner's connection is told", &true, || {
+        expect_soon("the owner's connection is reported", &true, || {
             vhost.get("queues", "q")["owner_pid_details"]["name"].is_string()
         });
         assert_eq!(vhost.get("queues", "q")["exclusive"], true);
@@ -198,7 +198,7 @@ fn a_put_that_differs_from_the_queue_is_refused_with_amqps_text() {
 }
 
 #[test]
-fn an_empty_put_asks_for_a_transient_classic_queue() {
+fn an_empty_put_creates_a_transient_classic_queue() {
     conformance_in_vhost(|vhost| {
         assert_eq!(vhost.request("PUT", "queues", "q").send().status, 201);
         let queue = vhost.get("queues", "q");
@@ -258,7 +258,7 @@ fn an_argument_that_amqp_refuses_is_refused() {
 }
 
 #[test]
-fn a_queue_with_messages_is_not_deleted_if_empty() {
+fn if_empty_refuses_to_delete_a_queue_with_messages() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let channel = vhost.channel();
@@ -275,7 +275,7 @@ fn a_queue_with_messages_is_not_deleted_if_empty() {
 }
 
 #[test]
-fn a_queue_with_consumers_is_not_deleted_if_unused() {
+fn if_unused_refuses_to_delete_a_queue_with_consumers() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         let channel = vhost.channel();
@@ -309,7 +309,7 @@ fn an_exclusive_queue_is_locked_over_http_too() {
 }
 
 #[test]
-fn arguments_of_odd_types_are_reported() {
+fn arguments_of_unusual_types_are_reported() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         let spec = QueueSpec::durable("q")
@@ -324,7 +324,7 @@ fn arguments_of_odd_types_are_reported() {
 }
 
 #[test]
-fn without_statistics_a_queue_reports_what_it_is_only() {
+fn disable_stats_omits_the_statistics_of_a_queue() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         for rest in ["q?disable_stats=true", "?disable_stats=true"] {
@@ -332,8 +332,8 @@ fn without_statistics_a_queue_reports_what_it_is_only() {
                 Some(query) => format!("{}?{query}", vhost.path("queues", "")),
                 None => vhost.path("queues", rest),
             };
-            let came = vhost.http.get(&path);
-            let queue = came.get(0).unwrap_or(&came);
+            let received = vhost.http.get(&path);
+            let queue = received.get(0).unwrap_or(&received);
             assert_eq!(queue["name"], "q");
             for absent in ["messages", "consumers", "memory", "message_stats"] {
                 assert_eq!(queue.get(absent), None, "{path}");
@@ -343,7 +343,7 @@ fn without_statistics_a_queue_reports_what_it_is_only() {
 }
 
 #[test]
-fn with_totals_alone_a_list_counts_messages() {
+fn enable_queue_totals_adds_message_counts_to_a_list() {
     conformance_in_vhost(|vhost| {
         declare(vhost, "q", "classic");
         vhost.channel().put_all("q", ["a", "b"]);
@@ -363,14 +363,14 @@ fn with_totals_alone_a_list_counts_messages() {
 }
 
 #[test]
-fn deleting_over_http_reaches_the_dead_letter_exchange_with_nothing() {
+fn deleting_a_queue_over_http_dead_letters_nothing() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.channel();
         channel.declare(&QueueSpec::durable("dead"));
-        let dying = QueueSpec::durable("q")
+        let source = QueueSpec::durable("q")
             .argument("x-dead-letter-exchange", "")
             .argument("x-dead-letter-routing-key", "dead");
-        channel.declare(&dying);
+        channel.declare(&source);
         let message = Publication::to_queue("q", "gone").with(Properties::persistent());
         assert!(channel.publish_confirmed(&message));
         assert_eq!(vhost.delete("queues", "q").status, 204);
@@ -406,7 +406,7 @@ fn the_only_node_has_every_quorum_queue_already() {
 
 // rabbitmq: a dead letter counts as delivered and not as published.
 #[test]
-fn dead_letters_are_not_published_messages() {
+fn dead_letters_are_not_counted_as_published() {
     conformance_in_vhost(|vhost| {
         let channel = vhost.connect().channel(1);
         channel.declare(&QueueSpec::durable("letters"));
@@ -426,7 +426,7 @@ fn dead_letters_are_not_published_messages() {
                 stats["ack"].as_u64(),
             )
         };
-        expect_soon("counts of the letters", &(0, Some(1)), || counts("letters"));
+        expect_soon("counts of the target", &(0, Some(1)), || counts("letters"));
         expect_soon("counts of the source", &1, || counts("source").0);
     });
 }

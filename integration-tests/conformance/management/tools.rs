@@ -1,5 +1,5 @@
-//! What tools over the HTTP API rely on: status codes, shapes and keys. Statistics come late
-//! elsewhere, so that figures are waited for.
+//! What tools rely on in the HTTP API: status codes, shapes and keys. RabbitMQ updates statistics
+//! with a delay, so the tests poll for them.
 
 use integration_tests::http::Http;
 use integration_tests::request::queue_declare;
@@ -42,8 +42,8 @@ fn policy() -> Json {
 
 // rabbitmq: HTTP API, policies
 #[test]
-fn a_policy_that_is_not_understood_is_refused_and_not_stored() {
-    with_vhost("a_policy_that_is_not_understood", |_, http, vhost| {
+fn an_invalid_policy_is_refused_and_not_stored() {
+    with_vhost("an_invalid_policy_is_refused", |_, http, vhost| {
         let path = format!("/api/policies/{vhost}/p");
         for (key, value) in [
             ("definition", json!({"nope": 1})),
@@ -77,8 +77,8 @@ fn a_policy_that_is_not_understood_is_refused_and_not_stored() {
 
 // rabbitmq: HTTP API, policies
 #[test]
-fn a_policy_is_made_replaced_and_taken_away_once() {
-    with_vhost("a_policy_is_made_replaced", |_, http, vhost| {
+fn a_policy_is_created_replaced_and_deleted_once() {
+    with_vhost("a_policy_is_created_replaced", |_, http, vhost| {
         let path = format!("/api/policies/{vhost}/p");
         assert_eq!(put(http, &path, &policy()), 201);
         assert_eq!(put(http, &path, &policy()), 204);
@@ -96,7 +96,7 @@ fn a_policy_is_made_replaced_and_taken_away_once() {
 
 // rabbitmq: HTTP API, queues
 #[test]
-fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
+fn a_queue_shows_its_properties_at_once_and_its_counts_eventually() {
     with_vhost("a_queue_shows_its_counts", |ctx, http, vhost| {
         let login = Login::in_vhost(vhost);
         for kind in ["classic", "quorum"] {
@@ -108,11 +108,11 @@ fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
             };
             channel.declare(&spec);
             let shown = get(http, &path);
-            let never_changes = json!({
+            let properties = json!({
                 "name": kind, "vhost": vhost, "durable": true, "auto_delete": false,
                 "exclusive": false, "type": kind,
             });
-            for (key, value) in never_changes.as_object().expect("an object") {
+            for (key, value) in properties.as_object().expect("an object") {
                 assert_eq!(shown[key], *value, "{key} of {kind}");
             }
             assert!(shown["arguments"].is_object() && shown["node"].is_string());
@@ -146,8 +146,8 @@ fn a_queue_shows_what_never_changes_at_once_and_its_counts_soon() {
 
 // rabbitmq: HTTP API, errors
 #[test]
-fn what_is_missing_is_reported_with_404_and_the_same_words_everywhere() {
-    with_vhost("what_is_missing", |_, http, vhost| {
+fn every_missing_resource_gets_the_same_404_body() {
+    with_vhost("every_missing_resource", |_, http, vhost| {
         for path in [
             format!("/api/queues/{vhost}/nope"),
             format!("/api/exchanges/{vhost}/nope"),
@@ -161,8 +161,8 @@ fn what_is_missing_is_reported_with_404_and_the_same_words_everywhere() {
         ] {
             let missing = http.send("GET", &path, None);
             assert_eq!(missing.status, 404, "{path}");
-            let words = json!({"error": "Object Not Found", "reason": "Not Found"});
-            assert_eq!(missing.body, words, "{path}");
+            let expected = json!({"error": "Object Not Found", "reason": "Not Found"});
+            assert_eq!(missing.body, expected, "{path}");
             let kind = missing.header("content-type").unwrap_or_default();
             assert!(kind.starts_with("application/json"), "{path}: {kind}");
         }
@@ -171,7 +171,7 @@ fn what_is_missing_is_reported_with_404_and_the_same_words_everywhere() {
 
 // rabbitmq: HTTP API, vhosts in paths
 #[test]
-fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
+fn the_default_vhost_is_an_encoded_slash_not_an_empty_segment() {
     conformance(|ctx| {
         let Some(http) = ctx.http("the_default_vhost") else {
             return;
@@ -184,17 +184,17 @@ fn the_default_vhost_is_a_slash_in_percent_and_never_nothing() {
 // rabbitmq: HTTP API, authentication and tags
 #[test]
 fn an_unknown_or_untagged_user_gets_401() {
-    with_vhost("who_is_nobody", |ctx, http, vhost| {
-        let asked = |login: Option<(&str, &str)>, path: &str| {
+    with_vhost("an_unknown_or_untagged_user", |ctx, http, vhost| {
+        let get_as = |login: Option<(&str, &str)>, path: &str| {
             let request = http.request("GET", path);
             match login {
                 Some((user, password)) => request.as_user(user, password).send(),
                 None => request.as_nobody().send(),
             }
         };
-        let wrong = asked(Some(("nobody", "x")), "/api/overview");
+        let wrong = get_as(Some(("nobody", "x")), "/api/overview");
         assert_eq!(wrong.status, 401);
-        let none = asked(None, "/api/overview");
+        let none = get_as(None, "/api/overview");
         assert_eq!(none.status, 401);
         let challenge = none.header("www-authenticate").unwrap_or_default();
         assert!(
@@ -209,9 +209,9 @@ fn an_unknown_or_untagged_user_gets_401() {
             let permissions = format!("/api/permissions/{vhost}/{user}");
             http.put(&permissions, &rights);
             let login = Some((user.as_str(), "pw"));
-            assert_eq!(asked(login, "/api/overview").status, overview, "{tags}");
-            assert_eq!(asked(login, "/api/users").status, users, "{tags}");
-            let queues = asked(login, &format!("/api/queues/{vhost}"));
+            assert_eq!(get_as(login, "/api/overview").status, overview, "{tags}");
+            assert_eq!(get_as(login, "/api/users").status, users, "{tags}");
+            let queues = get_as(login, &format!("/api/queues/{vhost}"));
             assert_eq!(queues.status, overview, "{tags}");
             http.remove_user(&user);
         }
@@ -220,8 +220,8 @@ fn an_unknown_or_untagged_user_gets_401() {
 
 // rabbitmq: HTTP API, methods
 #[test]
-fn a_method_that_a_path_does_not_have_is_405_and_a_broken_body_400() {
-    with_vhost("a_method_that_a_path_does_not_have", |_, http, vhost| {
+fn an_unsupported_method_is_405_and_a_malformed_body_400() {
+    with_vhost("an_unsupported_method_is_405", |_, http, vhost| {
         let queue = format!("/api/queues/{vhost}/q");
         assert_eq!(http.send("POST", &queue, Some(&json!({}))).status, 405);
         assert_eq!(put(http, "/api/overview", &json!({})), 405);
@@ -235,7 +235,7 @@ fn a_method_that_a_path_does_not_have_is_405_and_a_broken_body_400() {
 
 // rabbitmq: HTTP API, bindings
 #[test]
-fn a_binding_is_found_and_deleted_by_the_key_that_its_location_ends_in() {
+fn a_binding_is_found_and_deleted_by_the_key_in_its_location() {
     with_vhost("a_binding_is_found", |_, http, vhost| {
         let queue = format!("/api/queues/{vhost}/q");
         assert_eq!(put(http, &queue, &json!({"durable": true})), 201);
@@ -258,7 +258,7 @@ fn a_binding_is_found_and_deleted_by_the_key_that_its_location_ends_in() {
             assert_eq!(made.status, 201);
             let listed = get(http, &bindings);
             let binding = &listed[0];
-            assert_eq!(binding["arguments"], arguments, "types stay");
+            assert_eq!(binding["arguments"], arguments, "types are preserved");
             assert_eq!(
                 (
                     &binding["source"],
@@ -267,14 +267,14 @@ fn a_binding_is_found_and_deleted_by_the_key_that_its_location_ends_in() {
                 ),
                 (&json!(exchange), &json!("q"), &json!(key))
             );
-            let known_by = binding["properties_key"].as_str().expect("a key");
+            let properties_key = binding["properties_key"].as_str().expect("a key");
             let location = made.header("location").unwrap_or_default();
             let end = location.rsplit('/').next().unwrap_or_default();
-            assert_eq!(end, known_by, "{location}");
+            assert_eq!(end, properties_key, "{location}");
             if key.is_empty() && arguments == json!({}) {
-                assert_eq!(known_by, "~");
+                assert_eq!(properties_key, "~");
             }
-            let one = format!("{bindings}/{known_by}");
+            let one = format!("{bindings}/{properties_key}");
             assert_eq!(http.status(&one), 200);
             assert_eq!(delete(http, &one), 204);
             assert_eq!(get(http, &bindings), json!([]));
@@ -302,7 +302,7 @@ fn every_queue_lists_its_binding_to_the_default_exchange() {
 
 // rabbitmq: HTTP API, overview and nodes
 #[test]
-fn overview_and_nodes_have_what_tools_decode_with_the_types_that_they_want() {
+fn overview_and_nodes_have_the_fields_and_types_that_tools_decode() {
     conformance(|ctx| {
         let Some(http) = ctx.http("overview_and_nodes") else {
             return;
@@ -366,9 +366,9 @@ fn overview_and_nodes_have_what_tools_decode_with_the_types_that_they_want() {
 
 // rabbitmq: HTTP API, users
 #[test]
-fn a_user_may_be_made_again_from_its_hash_and_tags_come_in_both_forms() {
+fn a_user_is_updated_with_its_hash_and_tags_may_be_a_string_or_list() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("a_user_may_be_made_again") else {
+        let Some(http) = ctx.http("a_user_is_updated_with_its_hash") else {
             return;
         };
         let user = ctx.name("user");
@@ -404,8 +404,8 @@ fn a_user_may_be_made_again_from_its_hash_and_tags_come_in_both_forms() {
 
 // rabbitmq: HTTP API, permissions
 #[test]
-fn permissions_are_whole_and_regular_expressions() {
-    with_vhost("permissions_are_whole", |ctx, http, vhost| {
+fn permissions_need_three_valid_patterns() {
+    with_vhost("permissions_need_three_patterns", |ctx, http, vhost| {
         let user = ctx.name("user");
         let made = json!({"password": "pw", "tags": ""});
         http.put(&format!("/api/users/{user}"), &made);
@@ -427,8 +427,8 @@ fn permissions_are_whole_and_regular_expressions() {
 
 // rabbitmq: HTTP API, vhosts and their limits
 #[test]
-fn a_vhost_keeps_its_words_and_a_limit_of_it_is_felt() {
-    with_vhost("a_vhost_keeps_its_words", |ctx, http, vhost| {
+fn a_vhost_stores_its_metadata_and_enforces_its_limit() {
+    with_vhost("a_vhost_stores_its_metadata", |ctx, http, vhost| {
         let path = format!("/api/vhosts/{vhost}");
         let body = json!({"description": "d", "tags": "a,b"});
         assert_eq!(put(http, &path, &body), 204);
@@ -453,8 +453,8 @@ fn a_vhost_keeps_its_words_and_a_limit_of_it_is_felt() {
 
 // rabbitmq: definitions of one vhost
 #[test]
-fn what_a_vhost_exports_makes_the_same_things_in_another_and_once_only() {
-    with_vhost("what_a_vhost_exports", |_, http, from| {
+fn a_vhost_export_imports_into_another_vhost_idempotently() {
+    with_vhost("a_vhost_export_imports", |_, http, from| {
         let queue =
             json!({"durable": true, "arguments": {"x-max-length": 5, "x-message-ttl": 60_000}});
         http.put(&format!("/api/queues/{from}/q"), &queue);

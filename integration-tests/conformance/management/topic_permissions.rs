@@ -8,8 +8,9 @@ use serde_json::json;
 
 use super::expect_missing;
 
-/// A user whose keys are its name and a dot to write, and `r` to read, and its channels.
-fn limited<'a>(vhost: &'a Vhost<'_>) -> (String, impl Fn() -> Channel + 'a) {
+/// Creates a user who may write keys that start with its name and a dot, and read keys that start
+/// with `r`. Returns its name and a function that opens a channel as that user.
+fn restricted_user<'a>(vhost: &'a Vhost<'_>) -> (String, impl Fn() -> Channel + 'a) {
     let user = vhost.user("");
     let rights = json!({"exchange": "amq.topic", "write": "^{username}\\.", "read": "^r"});
     assert_eq!(vhost.put("topic-permissions", &user, &rights).status, 201);
@@ -18,34 +19,37 @@ fn limited<'a>(vhost: &'a Vhost<'_>) -> (String, impl Fn() -> Channel + 'a) {
 }
 
 fn refused(vhost: &Vhost<'_>, user: &str, right: &str, key: &str) -> (u16, String) {
-    let place = format!("exchange 'amq.topic' in vhost '{}'", vhost.name);
+    let resource = format!("exchange 'amq.topic' in vhost '{}'", vhost.name);
     let text = format!(
-        "ACCESS_REFUSED - {right} access to topic '{key}' in {place} refused for user '{user}'"
+        "ACCESS_REFUSED - {right} access to topic '{key}' in {resource} refused for user '{user}'"
     );
     (403, text)
 }
 
-fn shown(close: Close) -> (u16, String) {
+fn code_and_text(close: Close) -> (u16, String) {
     (close.code, close.text)
 }
 
 #[test]
-fn a_publish_needs_the_right_to_its_key() {
+fn a_publish_needs_permission_for_its_key() {
     conformance_in_vhost(|vhost| {
-        let (user, channel) = limited(vhost);
+        let (user, channel) = restricted_user(vhost);
         let own = format!("{user}.key");
         assert!(channel().publish_confirmed(&Publication::new("amq.topic", &own, "")));
         let channel = channel();
         channel.publish(&Publication::new("amq.topic", "other", ""));
         let close = channel.expect_close();
-        assert_eq!(shown(close), refused(vhost, &user, "write", "other"));
+        assert_eq!(
+            code_and_text(close),
+            refused(vhost, &user, "write", "other")
+        );
     });
 }
 
 #[test]
-fn a_publish_needs_the_right_to_each_copied_key() {
+fn a_publish_needs_permission_for_each_cc_and_bcc_key() {
     conformance_in_vhost(|vhost| {
-        let (user, channel) = limited(vhost);
+        let (user, channel) = restricted_user(vhost);
         for header in ["CC", "BCC"] {
             let keys = Value::Array(vec![Value::from("other")]);
             let own = format!("{user}.key");
@@ -55,7 +59,7 @@ fn a_publish_needs_the_right_to_each_copied_key() {
             channel.publish(&message);
             let close = channel.expect_close();
             assert_eq!(
-                shown(close),
+                code_and_text(close),
                 refused(vhost, &user, "write", "other"),
                 "{header}"
             );
@@ -64,9 +68,9 @@ fn a_publish_needs_the_right_to_each_copied_key() {
 }
 
 #[test]
-fn binding_and_unbinding_need_the_right_to_read_the_key() {
+fn binding_and_unbinding_need_read_permission_for_the_key() {
     conformance_in_vhost(|vhost| {
-        let (user, channel) = limited(vhost);
+        let (user, channel) = restricted_user(vhost);
         vhost.channel().declare(&QueueSpec::durable("q"));
         let nothing = Table::default();
         channel().call(&queue_bind("q", "amq.topic", "r.key", &nothing));
@@ -76,7 +80,7 @@ fn binding_and_unbinding_need_the_right_to_read_the_key() {
         ] {
             let close = channel().refused(&method);
             assert_eq!(
-                shown(close),
+                code_and_text(close),
                 refused(vhost, &user, "read", "other"),
                 "{}",
                 method.name
@@ -86,9 +90,9 @@ fn binding_and_unbinding_need_the_right_to_read_the_key() {
 }
 
 #[test]
-fn exchanges_without_a_record_are_free() {
+fn exchanges_without_a_topic_permission_allow_any_key() {
     conformance_in_vhost(|vhost| {
-        let (_, channel) = limited(vhost);
+        let (_, channel) = restricted_user(vhost);
         for exchange in ["amq.direct", "amq.fanout"] {
             assert!(channel().publish_confirmed(&Publication::new(exchange, "other", "")));
         }
@@ -96,9 +100,9 @@ fn exchanges_without_a_record_are_free() {
 }
 
 #[test]
-fn a_record_that_is_taken_away_leaves_all_keys_free() {
+fn deleting_a_topic_permission_allows_any_key() {
     conformance_in_vhost(|vhost| {
-        let (user, channel) = limited(vhost);
+        let (user, channel) = restricted_user(vhost);
         let rest = format!("{user}/amq.topic");
         assert_eq!(vhost.delete("topic-permissions", &rest).status, 204);
         assert!(channel().publish_confirmed(&Publication::new("amq.topic", "other", "")));
@@ -107,9 +111,9 @@ fn a_record_that_is_taken_away_leaves_all_keys_free() {
 }
 
 #[test]
-fn a_record_is_shown_for_its_user_and_its_vhost() {
+fn a_topic_permission_is_listed_by_user_and_by_vhost() {
     conformance_in_vhost(|vhost| {
-        let (user, _) = limited(vhost);
+        let (user, _) = restricted_user(vhost);
         let wanted = json!([{"user": user, "vhost": vhost.name, "exchange": "amq.topic",
             "write": "^{username}\\.", "read": "^r"}]);
         assert_eq!(vhost.get("topic-permissions", &user), wanted);

@@ -20,7 +20,7 @@ fn new_user(ctx: &TestContext) -> String {
 }
 
 #[test]
-fn tags_may_be_a_list_or_a_text_with_commas() {
+fn tags_may_be_a_list_or_a_comma_separated_string() {
     conformance_in_vhost(|vhost| {
         let user = new_user(vhost.ctx);
         for (tags, status) in [
@@ -90,7 +90,7 @@ fn a_hash_that_is_not_base64_is_refused() {
 }
 
 #[test]
-fn a_new_password_counts_for_the_next_login() {
+fn a_new_password_applies_to_the_next_login() {
     conformance_in_vhost(|vhost| {
         let user = vhost.user("");
         let login = vhost.login_of(&user);
@@ -129,7 +129,7 @@ fn deleting_a_user_closes_its_connections() {
 }
 
 #[test]
-fn users_without_permissions_are_listed_apart() {
+fn users_without_permissions_are_listed_separately() {
     conformance_in_vhost(|vhost| {
         let user = new_user(vhost.ctx);
         put(
@@ -150,7 +150,7 @@ fn users_without_permissions_are_listed_apart() {
 }
 
 #[test]
-fn many_users_are_deleted_at_once_and_unknown_ones_passed_over() {
+fn bulk_delete_removes_users_and_skips_unknown_ones() {
     conformance_in_vhost(|vhost| {
         let (one, two) = (vhost.user(""), vhost.user(""));
         let body = json!({"users": [one, "nobody.at.all", two]});
@@ -172,19 +172,19 @@ fn a_protected_user_is_changed_by_definitions_only() {
         expect_bad(&vhost.http.send("PUT", &path, Some(&body)), reason);
         expect_bad(&vhost.http.send("DELETE", &path, None), reason);
         let all = json!({"users": [user]});
-        let passed_over = vhost
+        let skipped = vhost
             .http
             .send("POST", "/api/users/bulk-delete", Some(&all));
-        assert_eq!(passed_over.status, 204);
+        assert_eq!(skipped.status, 204);
         let mut shown = vhost.http.get(&path);
         assert_eq!(shown["tags"], json!(["protected"]));
 
         shown["tags"] = json!([]);
         let definitions = json!({"users": [shown]});
-        let lifted = vhost
+        let unprotected = vhost
             .http
             .send("POST", "/api/definitions", Some(&definitions));
-        assert_eq!(lifted.status, 204);
+        assert_eq!(unprotected.status, 204);
         assert_eq!(vhost.http.send("DELETE", &path, None).status, 204);
     });
 }

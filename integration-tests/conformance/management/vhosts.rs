@@ -1,4 +1,4 @@
-//! Virtual hosts: what is said of them, protection, and their end.
+//! Virtual hosts: metadata, deletion protection and deletion.
 
 use integration_tests::request::queue_declare;
 use integration_tests::{Connection, QueueSpec, TestContext, conformance_in_vhost, expect_soon};
@@ -6,16 +6,16 @@ use serde_json::json;
 
 use super::{expect_bad, expect_missing, fields};
 
-const SAID: [&str; 3] = ["description", "tags", "default_queue_type"];
+const METADATA: [&str; 3] = ["description", "tags", "default_queue_type"];
 
 #[test]
-fn a_put_replaces_all_that_was_said() {
+fn a_put_replaces_the_metadata() {
     conformance_in_vhost(|vhost| {
         let all = json!({"description": "d", "tags": "a,b", "default_queue_type": "quorum"});
         assert_eq!(vhost.put("vhosts", "", &all).status, 204);
         let wanted =
             json!({"description": "d", "tags": ["a", "b"], "default_queue_type": "quorum"});
-        assert_eq!(fields(&vhost.get("vhosts", ""), &SAID), wanted);
+        assert_eq!(fields(&vhost.get("vhosts", ""), &METADATA), wanted);
         vhost.put("vhosts", "", &json!({"description": "new", "tags": ["c"]}));
         let shown = vhost.get("vhosts", "");
         assert_eq!(
@@ -69,7 +69,7 @@ fn queues_without_a_type_get_the_default_of_their_vhost() {
 }
 
 #[test]
-fn a_declare_without_a_type_fits_a_queue_of_the_default_type() {
+fn a_declare_without_a_type_matches_a_queue_of_the_default_type() {
     conformance_in_vhost(|vhost| {
         vhost.put("vhosts", "", &json!({"default_queue_type": "quorum"}));
         let channel = vhost.channel();
@@ -101,7 +101,7 @@ fn a_protected_vhost_is_not_deleted() {
 }
 
 #[test]
-fn the_end_of_a_vhost_closes_its_connections_and_takes_all_it_held() {
+fn deleting_a_vhost_closes_its_connections_and_deletes_its_queues() {
     conformance_in_vhost(|vhost| {
         let connection = vhost.connect();
         connection.channel(1).declare(&QueueSpec::durable("q"));
@@ -117,7 +117,7 @@ fn the_end_of_a_vhost_closes_its_connections_and_takes_all_it_held() {
     });
 }
 
-/// What connection.open to a virtual host is answered with.
+/// Sends a connection.open that must be refused. Returns the reply code and text.
 fn refused_open(ctx: &TestContext, vhost: &str) -> (u16, String) {
     let connection = Connection::dial(ctx.address());
     let tune = connection.log_in(&integration_tests::Login::default());
@@ -128,7 +128,7 @@ fn refused_open(ctx: &TestContext, vhost: &str) -> (u16, String) {
 }
 
 #[test]
-fn a_deleted_vhost_can_be_opened_no_more() {
+fn a_deleted_vhost_cannot_be_opened() {
     conformance_in_vhost(|vhost| {
         vhost.delete("vhosts", "");
         let text = format!("NOT_ALLOWED - vhost {} not found", vhost.name);

@@ -1,11 +1,17 @@
-//! Queue arguments that are refused, with RabbitMQ's explanations.
+//! Validation of queue arguments, with RabbitMQ's reply texts.
 
 use integration_tests::request::queue_declare;
 use integration_tests::{Close, QueueSpec, TestContext, Value, conformance};
 
 /// Declares a queue of type `kind` with one argument, which must be refused with `why`.
 #[track_caller]
-fn refuses(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value>, why: &str) {
+fn expect_refused(
+    ctx: &TestContext,
+    kind: &str,
+    argument: &str,
+    value: impl Into<Value>,
+    why: &str,
+) {
     let name = ctx.queue("odd");
     let spec = QueueSpec::durable(&name)
         .argument("x-queue-type", kind)
@@ -17,9 +23,9 @@ fn refuses(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value
     assert_eq!(close, Close::channel(406, text, "queue.declare"));
 }
 
-/// Declares a queue of type `kind` with one argument, which must be taken.
+/// Declares a queue of type `kind` with one argument, which must be accepted.
 #[track_caller]
-fn takes(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value>) {
+fn expect_accepted(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value>) {
     let name = ctx.queue("fine");
     let spec = QueueSpec::durable(&name)
         .argument("x-queue-type", kind)
@@ -27,7 +33,7 @@ fn takes(ctx: &TestContext, kind: &str, argument: &str, value: impl Into<Value>)
     ctx.channel().declare(&spec);
 }
 
-// rabbitmq: numbers are numbers and not negative.
+// rabbitmq: numeric arguments must be non-negative integers.
 #[test]
 fn numbers_must_be_integers_that_are_not_negative() {
     conformance(|ctx| {
@@ -38,58 +44,58 @@ fn numbers_must_be_integers_that_are_not_negative() {
             "x-max-length-bytes",
             "x-max-priority",
         ] {
-            refuses(ctx, "classic", argument, -1, ": {value_negative,-1}");
+            expect_refused(ctx, "classic", argument, -1, ": {value_negative,-1}");
             let why = ": \"expected integer, got longstr\"";
-            refuses(ctx, "classic", argument, "5", why);
+            expect_refused(ctx, "classic", argument, "5", why);
             let why = ": \"expected integer, got bool\"";
-            refuses(ctx, "classic", argument, true, why);
+            expect_refused(ctx, "classic", argument, true, why);
         }
     });
 }
 
-// rabbitmq: times go up to ten years.
+// rabbitmq: durations are limited to ten years.
 #[test]
-fn times_are_at_most_ten_years() {
+fn durations_are_at_most_ten_years() {
     conformance(|ctx| {
         for argument in ["x-message-ttl", "x-expires"] {
             let why = ": {value_too_large,315360000001}";
-            refuses(ctx, "classic", argument, 315_360_000_001i64, why);
-            takes(ctx, "classic", argument, 315_360_000_000i64);
+            expect_refused(ctx, "classic", argument, 315_360_000_001i64, why);
+            expect_accepted(ctx, "classic", argument, 315_360_000_000i64);
         }
     });
 }
 
-// rabbitmq: a queue that is gone at once is nobody's wish.
+// rabbitmq: an x-expires of zero would delete the queue immediately.
 #[test]
 fn an_expiry_of_zero_is_refused() {
-    conformance(|ctx| refuses(ctx, "classic", "x-expires", 0, ": {value_zero,0}"));
+    conformance(|ctx| expect_refused(ctx, "classic", "x-expires", 0, ": {value_zero,0}"));
 }
 
-// rabbitmq: a time to live of zero is a wish.
+// rabbitmq: a message TTL of zero is valid.
 #[test]
-fn a_time_to_live_of_zero_is_taken() {
-    conformance(|ctx| takes(ctx, "classic", "x-message-ttl", 0));
+fn a_time_to_live_of_zero_is_accepted() {
+    conformance(|ctx| expect_accepted(ctx, "classic", "x-message-ttl", 0));
 }
 
 // rabbitmq: levels go up to 255.
 #[test]
 fn priorities_go_up_to_255() {
     conformance(|ctx| {
-        refuses(
+        expect_refused(
             ctx,
             "classic",
             "x-max-priority",
             256,
             ": {max_value_exceeded,256}",
         );
-        takes(ctx, "classic", "x-max-priority", 255);
+        expect_accepted(ctx, "classic", "x-max-priority", 255);
     });
 }
 
 // rabbitmq: x-overflow has three values.
 #[test]
 fn an_unknown_overflow_is_refused() {
-    conformance(|ctx| refuses(ctx, "classic", "x-overflow", "odd", ": invalid_overflow"));
+    conformance(|ctx| expect_refused(ctx, "classic", "x-overflow", "odd", ": invalid_overflow"));
 }
 
 // rabbitmq: queue types
@@ -112,13 +118,13 @@ fn an_unknown_queue_type_is_refused() {
 fn a_dead_letter_key_without_an_exchange_is_refused() {
     conformance(|ctx| {
         let why = ": routing_key_but_no_dlx_defined";
-        refuses(ctx, "classic", "x-dead-letter-routing-key", "k", why);
+        expect_refused(ctx, "classic", "x-dead-letter-routing-key", "k", why);
     });
 }
 
-// rabbitmq: text
+// rabbitmq: reply text
 #[test]
-fn a_dead_letter_exchange_that_is_no_text_is_refused() {
+fn a_dead_letter_exchange_that_is_not_a_string_is_refused() {
     conformance(|ctx| {
         let name = ctx.queue("odd");
         let spec = QueueSpec::durable(&name).argument("x-dead-letter-exchange", 5);
@@ -131,12 +137,12 @@ fn a_dead_letter_exchange_that_is_no_text_is_refused() {
     });
 }
 
-// rabbitmq: single active consumer is yes or no.
+// rabbitmq: x-single-active-consumer is a boolean.
 #[test]
-fn a_single_active_consumer_that_is_no_bool_is_refused() {
+fn a_single_active_consumer_that_is_not_a_bool_is_refused() {
     conformance(|ctx| {
         let why = ": {unacceptable_type,longstr}";
-        refuses(ctx, "classic", "x-single-active-consumer", "yes", why);
+        expect_refused(ctx, "classic", "x-single-active-consumer", "yes", why);
     });
 }
 
@@ -150,7 +156,7 @@ fn classic_queues_refuse_arguments_of_quorum_queues() {
             "x-consumer-timeout",
         ] {
             let why = " of queue type rabbit_classic_queue";
-            refuses(ctx, "classic", argument, 3, why);
+            expect_refused(ctx, "classic", argument, 3, why);
         }
     });
 }
@@ -160,32 +166,32 @@ fn classic_queues_refuse_arguments_of_quorum_queues() {
 fn quorum_queues_refuse_arguments_of_classic_queues() {
     conformance(|ctx| {
         let why = " of queue type rabbit_quorum_queue";
-        refuses(ctx, "quorum", "x-max-priority", 5, why);
-        refuses(ctx, "quorum", "x-queue-mode", "lazy", why);
+        expect_refused(ctx, "quorum", "x-max-priority", 5, why);
+        expect_refused(ctx, "quorum", "x-queue-mode", "lazy", why);
     });
 }
 
-// rabbitmq: lazy mode is history and harmless.
+// rabbitmq: x-queue-mode is obsolete and ignored.
 #[test]
 fn a_classic_queue_takes_any_queue_mode() {
     conformance(|ctx| {
-        takes(ctx, "classic", "x-queue-mode", "lazy");
-        takes(ctx, "classic", "x-queue-mode", "odd");
+        expect_accepted(ctx, "classic", "x-queue-mode", "lazy");
+        expect_accepted(ctx, "classic", "x-queue-mode", "odd");
     });
 }
 
-// rabbitmq: group sizes begin with one.
+// rabbitmq: the minimum group size is one.
 #[test]
-fn a_quorum_group_of_nobody_is_refused() {
+fn a_quorum_group_size_of_zero_is_refused() {
     conformance(|ctx| {
-        refuses(
+        expect_refused(
             ctx,
             "quorum",
             "x-quorum-initial-group-size",
             0,
             ": {value_zero,0}",
         );
-        takes(ctx, "quorum", "x-quorum-initial-group-size", 1);
+        expect_accepted(ctx, "quorum", "x-quorum-initial-group-size", 1);
     });
 }
 
@@ -194,24 +200,24 @@ fn a_quorum_group_of_nobody_is_refused() {
 fn an_unknown_dead_letter_strategy_is_refused() {
     conformance(|ctx| {
         let why = ": invalid_dlx_strategy";
-        refuses(ctx, "quorum", "x-dead-letter-strategy", "odd", why);
-        takes(ctx, "quorum", "x-dead-letter-strategy", "at-least-once");
+        expect_refused(ctx, "quorum", "x-dead-letter-strategy", "odd", why);
+        expect_accepted(ctx, "quorum", "x-dead-letter-strategy", "at-least-once");
     });
 }
 
-// rabbitmq: an argument that nobody knows is kept and means nothing.
+// rabbitmq: an unknown argument is stored and ignored.
 #[test]
-fn unknown_arguments_are_taken() {
+fn unknown_arguments_are_accepted() {
     conformance(|ctx| {
         for kind in super::BOTH {
-            takes(ctx, kind, "x-mine", "whatever");
+            expect_accepted(ctx, kind, "x-mine", "whatever");
         }
     });
 }
 
 // rabbitmq: limits of a quorum queue
 #[test]
-fn a_quorum_queue_takes_its_arguments() {
+fn a_quorum_queue_accepts_its_arguments() {
     conformance(|ctx| {
         for (argument, value) in [
             ("x-delivery-limit", Value::I32(5)),
@@ -223,14 +229,14 @@ fn a_quorum_queue_takes_its_arguments() {
             ("x-single-active-consumer", Value::Bool(true)),
             ("x-consumer-timeout", Value::I32(60_000)),
         ] {
-            takes(ctx, "quorum", argument, value);
+            expect_accepted(ctx, "quorum", argument, value);
         }
     });
 }
 
-// rabbitmq: the dead-letter exchange is looked at before all other arguments.
+// rabbitmq: the dead-letter exchange is checked before all other arguments.
 #[test]
-fn a_dead_letter_exchange_that_is_no_text_is_reported_first() {
+fn a_dead_letter_exchange_that_is_not_a_string_is_reported_first() {
     conformance(|ctx| {
         let name = ctx.queue("odd");
         let spec = QueueSpec::durable(&name)
@@ -249,11 +255,11 @@ fn a_dead_letter_exchange_that_is_no_text_is_reported_first() {
 fn the_master_locator_is_the_older_name_of_the_leader_locator() {
     conformance(|ctx| {
         let (channel, name) = (ctx.channel(), ctx.queue("anonymous"));
-        let with = |argument, word| {
+        let with = |argument, locator| {
             QueueSpec::transient(&name)
                 .exclusive()
                 .auto_delete()
-                .argument(argument, word)
+                .argument(argument, locator)
         };
         channel.declare(&with("x-queue-master-locator", "client-local"));
         channel.put_all(&name, ["a"]);

@@ -66,21 +66,22 @@ fn count(table: &Table) -> i64 {
         .unwrap_or_default()
 }
 
-// rabbitmq: classic queues, what goes straight to a waiting consumer is not redelivered; what waits first is
+// rabbitmq: a classic queue marks a rejected dead letter as redelivered, unless it goes straight to
+// a waiting consumer.
 #[test]
 fn a_dead_letter_is_redelivered_unless_a_consumer_waits_for_it() {
     conformance(|ctx| {
         let fixture = fixture(ctx, "classic", |spec| spec);
-        let die = || {
+        let dead_letter_one = || {
             fixture.channel.put_all(&fixture.source, ["a"]);
             let delivery = fixture.channel.get_soon(&fixture.source);
             fixture.channel.discard(&delivery);
         };
-        die();
+        dead_letter_one();
         assert!(fixture.channel.get_soon(&fixture.dead).redelivered);
         let consumer = ctx.connect().channel(1);
         consumer.consume(&ConsumerSpec::of(&fixture.dead));
-        die();
+        dead_letter_one();
         let delivery = consumer.expect_delivery();
         assert!(!delivery.redelivered);
         consumer.requeue(&delivery);
@@ -193,7 +194,7 @@ fn a_message_dropped_for_length_is_dead_lettered() {
 
 // rabbitmq: reject-publish-dlx dead-letters the message that does not fit.
 #[test]
-fn a_refused_publish_is_dead_lettered_if_asked() {
+fn reject_publish_dlx_dead_letters_a_refused_publish() {
     conformance(|ctx| {
         let fixture = fixture(ctx, "classic", |spec| {
             spec.argument("x-max-length", 1)
@@ -232,7 +233,7 @@ fn a_message_that_failed_too_often_is_dead_lettered() {
 
 // rabbitmq: x-dead-letter-routing-key
 #[test]
-fn a_dead_letter_key_replaces_the_messages_own() {
+fn a_dead_letter_key_replaces_the_routing_key() {
     conformance(|ctx| {
         for kind in BOTH {
             let fixture = fixture(ctx, kind, |spec| {
@@ -252,7 +253,7 @@ fn a_dead_letter_key_replaces_the_messages_own() {
 
 // rabbitmq: a dead-letter exchange that is not there
 #[test]
-fn without_its_exchange_a_dead_letter_is_gone() {
+fn a_dead_letter_is_dropped_if_its_exchange_is_missing() {
     conformance(|ctx| {
         for kind in BOTH {
             let missing = ctx.name("missing");
@@ -270,7 +271,7 @@ fn without_its_exchange_a_dead_letter_is_gone() {
 
 // rabbitmq: rejecting without a dead-letter exchange
 #[test]
-fn without_a_dead_letter_exchange_a_rejected_message_is_gone() {
+fn without_a_dead_letter_exchange_a_rejected_message_is_dropped() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| spec);
@@ -284,7 +285,7 @@ fn without_a_dead_letter_exchange_a_rejected_message_is_gone() {
 }
 
 /// Two queues that dead-letter to each other through the default exchange; only the first expires.
-fn ring(ctx: &TestContext, kind: &str) -> (Channel, String, String) {
+fn dead_letter_cycle(ctx: &TestContext, kind: &str) -> (Channel, String, String) {
     let (one, two) = (ctx.queue("one"), ctx.queue("two"));
     let channel = ctx.channel();
     let dead_letters_to = |from: &str, to: &str| {
@@ -298,30 +299,30 @@ fn ring(ctx: &TestContext, kind: &str) -> (Channel, String, String) {
     (channel, one, two)
 }
 
-// rabbitmq: a repeated death counts up and comes first.
+// rabbitmq: a repeated death increments its x-death entry and moves it to the front.
 #[test]
-fn a_message_that_dies_twice_counts_up() {
+fn a_repeated_death_increments_its_count() {
     conformance(|ctx| {
         for kind in BOTH {
-            let (channel, one, two) = ring(ctx, kind);
+            let (channel, one, two) = dead_letter_cycle(ctx, kind);
             channel.put_all(&one, ["a"]);
             let first = channel.get_soon(&two);
             channel.discard(&first);
             let again = channel.get_soon(&two);
             let deaths = deaths(&again);
-            let told: Vec<_> = deaths
+            let history: Vec<_> = deaths
                 .iter()
                 .map(|death| (text(death, "queue"), text(death, "reason"), count(death)))
                 .collect();
             let wanted = [(one.as_str(), "expired", 2), (two.as_str(), "rejected", 1)];
-            assert_eq!(told, wanted, "{kind}");
+            assert_eq!(history, wanted, "{kind}");
         }
     });
 }
 
-// rabbitmq: a ring without a client in it is cut.
+// rabbitmq: a dead-letter cycle without a rejection by a client drops the message.
 #[test]
-fn a_message_that_only_expires_in_a_ring_is_gone() {
+fn a_message_in_an_expiry_only_cycle_is_dropped() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| {
@@ -336,9 +337,9 @@ fn a_message_that_only_expires_in_a_ring_is_gone() {
     });
 }
 
-// rabbitmq: BCC is never delivered, CC goes on, both route.
+// rabbitmq: dead letters are routed by CC and BCC, but only the CC header is delivered.
 #[test]
-fn copies_follow_the_message_to_its_dead_letter_exchange() {
+fn dead_letters_are_routed_by_cc_and_bcc() {
     conformance(|ctx| {
         let exchange = ctx.exchange("dlx");
         let (channel, source) = queue_of(ctx, "classic", |spec| {
@@ -356,7 +357,7 @@ fn copies_follow_the_message_to_its_dead_letter_exchange() {
             .header("BCC", keys(&bcc));
         let publication = Publication::to_queue(&source, "a").with(properties);
         assert!(channel.publish_confirmed(&publication));
-        // The copies themselves are the publisher's and of no interest here.
+        // Remove the copies that the original publish routed to these queues.
         channel.purge(&cc);
         channel.purge(&bcc);
         let delivery = channel.get_soon(&source);
@@ -369,7 +370,8 @@ fn copies_follow_the_message_to_its_dead_letter_exchange() {
     });
 }
 
-// rabbitmq: death headers of a publisher are data until a real death replaces them.
+// rabbitmq: a publisher's own x-death header is delivered unchanged until dead-lettering replaces
+// it.
 #[test]
 fn death_headers_of_a_publisher_are_replaced_by_a_real_death() {
     conformance(|ctx| {
@@ -391,7 +393,7 @@ fn death_headers_of_a_publisher_are_replaced_by_a_real_death() {
     });
 }
 
-// rabbitmq: deleting or purging is no death.
+// rabbitmq: deleting or purging a queue dead-letters nothing.
 #[test]
 fn purged_messages_are_not_dead_lettered() {
     conformance(|ctx| {
@@ -406,9 +408,9 @@ fn purged_messages_are_not_dead_lettered() {
     });
 }
 
-// rabbitmq: a dead-letter key replaces the copies in CC and BCC for good.
+// rabbitmq: a dead-letter routing key permanently replaces the CC and BCC keys.
 #[test]
-fn copies_do_not_count_again_behind_a_dead_letter_key() {
+fn cc_keys_no_longer_route_after_a_dead_letter_key() {
     conformance(|ctx| {
         for kind in BOTH {
             let exchange = ctx.exchange("direct");
@@ -442,7 +444,7 @@ fn copies_do_not_count_again_behind_a_dead_letter_key() {
 
 // rabbitmq: length limits do not count what the broker wrote into the headers.
 #[test]
-fn dead_letters_take_no_more_of_a_length_limit_than_they_did_alive() {
+fn death_headers_do_not_count_towards_a_byte_limit() {
     conformance(|ctx| {
         let fixture = fixture(ctx, "quorum", |spec| spec);
         let small = ctx.queue("small");
@@ -461,7 +463,7 @@ fn dead_letters_take_no_more_of_a_length_limit_than_they_did_alive() {
     });
 }
 
-// rabbitmq: headers are one frame, however large they have become.
+// rabbitmq: a content header is always one frame, even above frame_max.
 #[test]
 fn headers_that_grew_by_a_death_reach_a_client_with_small_frames() {
     conformance(|ctx| {
@@ -485,9 +487,9 @@ fn headers_that_grew_by_a_death_reach_a_client_with_small_frames() {
     });
 }
 
-// rabbitmq: the customary delay queue, which each sender declares again
+// rabbitmq: the common delay queue pattern, in which each publisher redeclares the queue
 #[test]
-fn a_delay_queue_that_is_declared_again_and_again_passes_every_message_on() {
+fn a_repeatedly_declared_delay_queue_forwards_every_message() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let (work, delay) = (ctx.queue("work"), ctx.queue("delay"));
@@ -507,11 +509,11 @@ fn a_delay_queue_that_is_declared_again_and_again_passes_every_message_on() {
     });
 }
 
-// rabbitmq: at-least-once keeps what nobody takes, and counts it.
+// rabbitmq: at-least-once keeps an unroutable dead letter in its source queue and counts it there.
 #[test]
-fn a_dead_letter_that_nobody_takes_stays_with_its_queue_when_asked_to() {
+fn at_least_once_keeps_an_unroutable_dead_letter() {
     conformance(|ctx| {
-        let Some(http) = ctx.http("a_dead_letter_that_nobody_takes_stays_with_its_queue") else {
+        let Some(http) = ctx.http("at_least_once_keeps_an_unroutable_dead_letter") else {
             return;
         };
         let exchange = ctx.exchange("dlx");
@@ -533,9 +535,9 @@ fn a_dead_letter_that_nobody_takes_stays_with_its_queue_when_asked_to() {
     });
 }
 
-// Those without a route are tried again when there is one, whatever became of others.
+// An unroutable dead letter is retried once it has a route, independently of other dead letters.
 #[test]
-fn dead_letters_that_were_held_go_as_soon_as_they_have_a_route() {
+fn held_dead_letters_are_forwarded_as_soon_as_they_have_a_route() {
     conformance(|ctx| {
         let exchange = ctx.exchange("dlx");
         let (channel, source) = queue_of(ctx, "quorum", |spec| {
@@ -562,7 +564,7 @@ fn dead_letters_that_were_held_go_as_soon_as_they_have_a_route() {
     });
 }
 
-// rabbitmq: of the counts, only failures go along: a reject is one, a nack is none.
+// rabbitmq: a dead letter inherits only the failure count. A reject is a failure, a nack is not.
 #[test]
 fn a_dead_letter_is_redelivered_if_its_message_failed_before() {
     conformance(|ctx| {
@@ -582,9 +584,10 @@ fn a_dead_letter_is_redelivered_if_its_message_failed_before() {
     });
 }
 
-// rabbitmq: a queue whose messages expire into another one is how many delay; what comes first leaves first.
+// rabbitmq: many applications delay messages by expiring them into another queue, which must keep
+// their order.
 #[test]
-fn messages_that_expire_while_others_come_stay_in_order() {
+fn messages_that_expire_during_publishing_stay_in_order() {
     const COUNT: usize = 2_000;
     conformance(|ctx| {
         let letters = ctx.queue("letters");

@@ -7,7 +7,7 @@ use integration_tests::{
     Close, ConsumerSpec, Declared, Publication, QueueSpec, Table, TestContext, conformance,
 };
 
-/// The close that answers a declare.
+/// Sends a declare that must fail, and returns the close.
 fn refused(ctx: &TestContext, spec: &QueueSpec) -> Close {
     ctx.channel().refused(&queue_declare(spec))
 }
@@ -17,7 +17,7 @@ fn close(code: u16, text: impl Into<String>) -> Close {
     Close::channel(code, text, "queue.declare")
 }
 
-// amqp 1.7.2.2: declare-ok tells name, ready messages and consumers.
+// amqp 1.7.2.2: declare-ok reports name, ready messages and consumers.
 #[test]
 fn declare_ok_reports_name_messages_and_consumers() {
     conformance(|ctx| {
@@ -42,7 +42,7 @@ fn declare_ok_reports_name_messages_and_consumers() {
     });
 }
 
-// amqp 1.7.2.1: the broker makes up a name.
+// amqp 1.7.2.1: the broker generates a name.
 #[test]
 fn an_empty_name_gets_one_from_the_broker() {
     conformance(|ctx| {
@@ -50,14 +50,14 @@ fn an_empty_name_gets_one_from_the_broker() {
         let one = channel.declare(&QueueSpec::transient("").exclusive()).name;
         let two = channel.declare(&QueueSpec::transient("").exclusive()).name;
         for name in [&one, &two] {
-            let made_up = name.strip_prefix("amq.gen-");
-            assert_eq!(made_up.map(str::len), Some(22), "{name}");
+            let suffix = name.strip_prefix("amq.gen-");
+            assert_eq!(suffix.map(str::len), Some(22), "{name}");
         }
         assert_ne!(one, two);
     });
 }
 
-// amqp 1.7.2.1: the empty name then means the last queue of the channel.
+// amqp 1.7.2.1: in later methods, an empty name means the channel's last declared queue.
 #[test]
 fn the_empty_name_means_the_last_queue_of_the_channel() {
     conformance(|ctx| {
@@ -74,7 +74,7 @@ fn the_empty_name_means_the_last_queue_of_the_channel() {
     });
 }
 
-// amqp 1.7.2.1: names that begin with amq. are the broker's.
+// amqp 1.7.2.1: names that begin with amq. are reserved.
 #[test]
 fn a_reserved_name_closes_the_channel_with_403() {
     conformance(|ctx| {
@@ -84,7 +84,7 @@ fn a_reserved_name_closes_the_channel_with_403() {
     });
 }
 
-// amqp 1.7.2.1: passive only asks.
+// amqp 1.7.2.1: a passive declare creates nothing.
 #[test]
 fn a_passive_declare_of_a_missing_queue_closes_the_channel_with_404() {
     conformance(|ctx| {
@@ -97,7 +97,7 @@ fn a_passive_declare_of_a_missing_queue_closes_the_channel_with_404() {
     });
 }
 
-// rabbitmq: asking for a queue without a name asks for no queue at all.
+// rabbitmq: in a passive declare, an empty name does not mean the last declared queue.
 #[test]
 fn a_passive_declare_without_a_name_closes_the_channel_with_404() {
     conformance(|ctx| {
@@ -124,7 +124,7 @@ fn a_passive_declare_does_not_compare() {
 
 // amqp 1.7.2.1: no-wait has no answer.
 #[test]
-fn a_declare_without_waiting_has_no_answer() {
+fn a_no_wait_declare_gets_no_reply() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.queue("silent");
@@ -134,9 +134,9 @@ fn a_declare_without_waiting_has_no_answer() {
     });
 }
 
-// amqp 1.7.2.1: an error is told even without waiting.
+// amqp 1.7.2.1: errors are reported despite no-wait.
 #[test]
-fn a_refused_declare_without_waiting_closes_the_channel() {
+fn a_refused_no_wait_declare_closes_the_channel() {
     conformance(|ctx| {
         let channel = ctx.channel();
         channel.send(&queue_declare_nowait(&QueueSpec::passive(
@@ -146,9 +146,9 @@ fn a_refused_declare_without_waiting_closes_the_channel() {
     });
 }
 
-// rabbitmq: line ends are taken out of names.
+// rabbitmq: CR and LF are stripped from names.
 #[test]
-fn line_ends_are_taken_out_of_names() {
+fn newlines_are_stripped_from_names() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.queue("line");
@@ -169,7 +169,7 @@ fn a_name_may_be_any_utf_8() {
     });
 }
 
-/// The text that protects an exclusive queue.
+/// The reply text for access to another connection's exclusive queue.
 fn locked(name: &str) -> String {
     format!(
         "RESOURCE_LOCKED - cannot obtain exclusive access to locked queue '{name}' in vhost '/'. \
@@ -178,7 +178,7 @@ fn locked(name: &str) -> String {
     )
 }
 
-// amqp 1.7.2.1: exclusive queues are their connection's own.
+// amqp 1.7.2.1: an exclusive queue belongs to its connection.
 #[test]
 fn another_connection_can_do_nothing_with_an_exclusive_queue() {
     conformance(|ctx| {
@@ -203,7 +203,7 @@ fn another_connection_can_do_nothing_with_an_exclusive_queue() {
     });
 }
 
-// rabbitmq: exclusive is about the queue, not about who publishes to it.
+// rabbitmq: exclusivity does not restrict publishers.
 #[test]
 fn another_connection_may_publish_to_an_exclusive_queue() {
     conformance(|ctx| {
@@ -232,7 +232,7 @@ fn another_channel_of_the_owner_may_use_an_exclusive_queue() {
     });
 }
 
-// rabbitmq: exclusive or not must be the same on both sides.
+// rabbitmq: a redeclare must have the same exclusive flag.
 #[test]
 fn an_exclusive_declare_of_a_shared_queue_closes_the_channel_with_405() {
     conformance(|ctx| {
@@ -246,7 +246,7 @@ fn an_exclusive_declare_of_a_shared_queue_closes_the_channel_with_405() {
 
 // rabbitmq: exclusive queues are never durable, whatever was asked.
 #[test]
-fn durable_means_nothing_for_an_exclusive_queue() {
+fn durable_is_ignored_for_an_exclusive_queue() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.queue("mine");
@@ -255,9 +255,9 @@ fn durable_means_nothing_for_an_exclusive_queue() {
     });
 }
 
-// amqp 1.7.2.1: auto-delete goes with the last consumer.
+// amqp 1.7.2.1: an auto-delete queue is deleted with its last consumer.
 #[test]
-fn an_auto_delete_queue_goes_with_its_last_consumer() {
+fn an_auto_delete_queue_is_deleted_with_its_last_consumer() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.queue("auto");
@@ -272,9 +272,9 @@ fn an_auto_delete_queue_goes_with_its_last_consumer() {
     });
 }
 
-// rabbitmq: the end of the consumer's channel counts as well.
+// rabbitmq: closing the consumer's channel has the same effect as a cancel.
 #[test]
-fn an_auto_delete_queue_goes_with_the_channel_of_its_last_consumer() {
+fn an_auto_delete_queue_is_deleted_with_the_channel_of_its_last_consumer() {
     conformance(|ctx| {
         let connection = ctx.connect();
         let (one, two) = (connection.channel(1), connection.channel(2));
@@ -287,7 +287,7 @@ fn an_auto_delete_queue_goes_with_the_channel_of_its_last_consumer() {
     });
 }
 
-// amqp 1.7.2.1: a queue that never had a consumer stays; basic.get is no consumer.
+// amqp 1.7.2.1: a queue that never had a consumer stays; basic.get does not count.
 #[test]
 fn an_auto_delete_queue_without_consumers_stays() {
     conformance(|ctx| {

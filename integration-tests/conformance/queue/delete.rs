@@ -26,13 +26,13 @@ fn delete_ok_counts_the_messages() {
 
 // rabbitmq: deleting what is not there succeeds.
 #[test]
-fn deleting_a_missing_queue_is_fine() {
+fn deleting_a_missing_queue_succeeds() {
     conformance(|ctx| assert_eq!(ctx.channel().delete(&ctx.name("missing")), 0));
 }
 
 // amqp 1.7.2.9: if-unused
 #[test]
-fn a_queue_with_consumers_is_not_deleted_if_unused() {
+fn if_unused_refuses_to_delete_a_queue_with_consumers() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         channel.consume(&ConsumerSpec::of(&queue));
@@ -44,7 +44,7 @@ fn a_queue_with_consumers_is_not_deleted_if_unused() {
 
 // amqp 1.7.2.9: if-empty
 #[test]
-fn a_queue_with_messages_is_not_deleted_if_empty() {
+fn if_empty_refuses_to_delete_a_queue_with_messages() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         channel.put_all(&queue, ["a"]);
@@ -54,9 +54,9 @@ fn a_queue_with_messages_is_not_deleted_if_empty() {
     });
 }
 
-// What is confirmed is in its queue, and that one is not empty then.
+// A confirmed message is in its queue, so a delete with if-empty must fail.
 #[test]
-fn a_conditional_deletion_takes_no_confirmed_message_with_it() {
+fn a_conditional_deletion_loses_no_confirmed_message() {
     const ROUNDS: usize = 200;
     conformance(|ctx| {
         let queue = ctx.queue("fought.over");
@@ -123,7 +123,7 @@ fn an_unused_empty_queue_is_deleted_with_conditions() {
     });
 }
 
-// rabbitmq: quorum queues know no conditions.
+// rabbitmq: quorum queues do not support if-unused and if-empty.
 #[test]
 fn a_quorum_queue_is_not_deleted_with_conditions() {
     conformance(|ctx| {
@@ -143,7 +143,7 @@ fn a_quorum_queue_is_not_deleted_with_conditions() {
     });
 }
 
-// rabbitmq: consumers are told when their queue goes, if they can bear it.
+// rabbitmq: consumers with consumer_cancel_notify are notified when their queue is deleted.
 #[test]
 fn deleting_a_queue_cancels_its_consumers() {
     conformance(|ctx| {
@@ -160,7 +160,7 @@ fn deleting_a_queue_cancels_its_consumers() {
 
 // rabbitmq: capability consumer_cancel_notify
 #[test]
-fn a_client_without_the_capability_hears_nothing_when_its_queue_goes() {
+fn a_client_without_the_capability_gets_no_cancel_on_queue_deletion() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| spec);
         let login = integration_tests::Login::without_capabilities();
@@ -172,9 +172,9 @@ fn a_client_without_the_capability_hears_nothing_when_its_queue_goes() {
     });
 }
 
-// rabbitmq: acks for what was in a deleted queue are taken.
+// rabbitmq: acks for messages of a deleted queue are accepted.
 #[test]
-fn an_ack_for_a_message_of_a_deleted_queue_is_fine() {
+fn an_ack_for_a_message_of_a_deleted_queue_succeeds() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| spec);
@@ -243,9 +243,9 @@ fn purging_a_missing_queue_closes_the_channel_with_404() {
     });
 }
 
-// amqp 1.7.2.9: no queue means the last one; none is an error.
+// amqp 1.7.2.9: an empty name means the last declared queue, and fails if there is none.
 #[test]
-fn deleting_the_last_queue_without_one_closes_the_channel_with_404() {
+fn deleting_an_empty_name_before_any_declare_closes_the_channel_with_404() {
     conformance(|ctx| {
         let close = ctx.channel().refused(&queue_delete(""));
         let text = "NOT_FOUND - no previously declared queue";

@@ -1,11 +1,11 @@
-//! Declaring a queue again: what must be the same, and what is said when it is not.
+//! Redeclaring a queue: which properties must be equivalent, and the reply text if they are not.
 
 use integration_tests::request::queue_declare;
 use integration_tests::{Close, QueueSpec, Table, Value, conformance};
 
 /// Declares `first`, then `second` on the same name, which must be refused with `why`.
 #[track_caller]
-fn differ(
+fn expect_mismatch(
     first: impl Fn(QueueSpec) -> QueueSpec,
     second: impl Fn(QueueSpec) -> QueueSpec,
     ctx: &integration_tests::TestContext,
@@ -23,7 +23,7 @@ fn differ(
     assert_eq!(close, Close::channel(406, text, "queue.declare"));
 }
 
-// amqp 1.7.2.1, rabbitmq: text
+// amqp 1.7.2.1, rabbitmq: reply text
 #[test]
 fn another_durability_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -39,32 +39,32 @@ fn another_durability_closes_the_channel_with_406() {
     });
 }
 
-// amqp 1.7.2.1, rabbitmq: text
+// amqp 1.7.2.1, rabbitmq: reply text
 #[test]
 fn another_auto_delete_closes_the_channel_with_406() {
     conformance(|ctx| {
         let why = "received 'true' but current is 'false'";
-        differ(|spec| spec, QueueSpec::auto_delete, ctx, "auto_delete", why);
+        expect_mismatch(|spec| spec, QueueSpec::auto_delete, ctx, "auto_delete", why);
     });
 }
 
 // rabbitmq: an argument that is only in the request
 #[test]
-fn an_argument_more_closes_the_channel_with_406() {
+fn an_extra_argument_closes_the_channel_with_406() {
     conformance(|ctx| {
         let why = "received the value '1000' of type 'signedint' but current is none";
         let more = |spec: QueueSpec| spec.argument("x-max-length", 1000);
-        differ(|spec| spec, more, ctx, "x-max-length", why);
+        expect_mismatch(|spec| spec, more, ctx, "x-max-length", why);
     });
 }
 
 // rabbitmq: an argument that is only in the queue
 #[test]
-fn an_argument_less_closes_the_channel_with_406() {
+fn a_missing_argument_closes_the_channel_with_406() {
     conformance(|ctx| {
         let why = "received none but current is the value '1000' of type 'signedint'";
         let more = |spec: QueueSpec| spec.argument("x-max-length", 1000);
-        differ(more, |spec| spec, ctx, "x-max-length", why);
+        expect_mismatch(more, |spec| spec, ctx, "x-max-length", why);
     });
 }
 
@@ -74,7 +74,7 @@ fn an_argument_of_another_value_closes_the_channel_with_406() {
     conformance(|ctx| {
         let why = "received '2000' but current is '1000'";
         let of = |length| move |spec: QueueSpec| spec.argument("x-max-length", length);
-        differ(of(1000), of(2000), ctx, "x-max-length", why);
+        expect_mismatch(of(1000), of(2000), ctx, "x-max-length", why);
     });
 }
 
@@ -84,7 +84,7 @@ fn another_type_closes_the_channel_with_406() {
     conformance(|ctx| {
         let why = "received 'quorum' but current is 'classic'";
         let quorum = |spec: QueueSpec| spec.argument("x-queue-type", "quorum");
-        differ(|spec| spec, quorum, ctx, "x-queue-type", why);
+        expect_mismatch(|spec| spec, quorum, ctx, "x-queue-type", why);
     });
 }
 
@@ -99,7 +99,7 @@ fn naming_the_default_type_changes_nothing() {
     });
 }
 
-// rabbitmq: all widths of integers are one class.
+// rabbitmq: integers are compared by value, whatever their width.
 #[test]
 fn integers_of_different_widths_are_the_same() {
     conformance(|ctx| {
@@ -119,7 +119,7 @@ fn integers_of_different_widths_are_the_same() {
     });
 }
 
-// rabbitmq: arguments that mean nothing are not compared.
+// rabbitmq: unknown arguments are not compared.
 #[test]
 fn unknown_arguments_are_not_compared() {
     conformance(|ctx| {
@@ -142,13 +142,13 @@ fn a_quorum_queue_compares_its_delivery_limit() {
                     .argument("x-delivery-limit", limit)
             }
         };
-        differ(of(3), of(5), ctx, "x-delivery-limit", why);
+        expect_mismatch(of(3), of(5), ctx, "x-delivery-limit", why);
     });
 }
 
-// amqp 1.7.2.1: the same again changes nothing.
+// amqp 1.7.2.1: declaring is idempotent.
 #[test]
-fn declaring_again_with_the_same_arguments_is_fine() {
+fn declaring_again_with_the_same_arguments_succeeds() {
     conformance(|ctx| {
         let channel = ctx.channel();
         let name = ctx.queue("again");
@@ -163,7 +163,7 @@ fn declaring_again_with_the_same_arguments_is_fine() {
     });
 }
 
-// rabbitmq: bytes are compared whatever their type; a void is told as no argument.
+// rabbitmq: byte arrays and strings are compared by content; a void value is reported as "none".
 #[test]
 fn a_void_is_reported_as_no_argument_and_bytes_count_as_text() {
     conformance(|ctx| {
@@ -183,9 +183,9 @@ fn a_void_is_reported_as_no_argument_and_bytes_count_as_text() {
     });
 }
 
-// rabbitmq: text
+// rabbitmq: reply text
 #[test]
-fn a_void_where_there_is_no_argument_differs_from_none() {
+fn a_void_argument_differs_from_an_absent_one() {
     conformance(|ctx| {
         for kind in super::BOTH {
             let (channel, queue) = super::queue_of(ctx, kind, |spec| spec);
@@ -198,7 +198,7 @@ fn a_void_where_there_is_no_argument_differs_from_none() {
     });
 }
 
-// rabbitmq: text
+// rabbitmq: reply text
 #[test]
 fn arrays_and_tables_are_reported_with_the_types_of_their_values() {
     conformance(|ctx| {
@@ -220,13 +220,12 @@ fn arrays_and_tables_are_reported_with_the_types_of_their_values() {
     });
 }
 
-// rabbitmq: of several differences, that of the type is told before those of quorum queues' own
-// arguments.
+// rabbitmq: a different queue type is reported before differences in quorum queue arguments.
 #[test]
 fn another_type_is_reported_before_the_arguments_of_that_type() {
     conformance(|ctx| {
         for (argument, value) in [("x-delivery-limit", 5), ("x-message-ttl", 60_000)] {
-            differ(
+            expect_mismatch(
                 |spec| {
                     spec.argument("x-queue-type", "quorum")
                         .argument(argument, value)

@@ -1,5 +1,5 @@
-//! Messages and queues that are gone after their time.
-//! Tests wait until something is gone; what stays is given a time to live far beyond the test.
+//! Message TTL and queue expiry.
+//! Tests wait for the expiry. Whatever must not expire gets a TTL far longer than the test.
 
 use integration_tests::request::queue_declare;
 use integration_tests::{
@@ -13,7 +13,7 @@ const SHORT_MS: &str = "100";
 /// A time to live that no test waits for, milliseconds.
 const LONG_MS: &str = "3600000";
 
-/// A text with an expiration.
+/// Returns a persistent message with this expiration.
 fn expiring(queue: &str, text: &str, after_ms: &str) -> Publication {
     Publication::to_queue(queue, text).with(Properties::persistent().expires(after_ms))
 }
@@ -43,9 +43,9 @@ fn a_message_is_gone_after_the_queues_time_to_live() {
     });
 }
 
-// rabbitmq: the smaller time to live counts.
+// rabbitmq: the smaller of the message's and the queue's TTL applies.
 #[test]
-fn the_smaller_time_to_live_counts() {
+fn the_smaller_ttl_wins() {
     conformance(|ctx| {
         for kind in BOTH {
             let of = |ttl_ms| move |spec: QueueSpec| spec.argument("x-message-ttl", ttl_ms);
@@ -72,7 +72,7 @@ fn an_expiration_of_zero_reaches_a_waiting_consumer() {
 
 // rabbitmq: zero expires at once unless a consumer waits.
 #[test]
-fn an_expiration_of_zero_is_gone_without_a_consumer() {
+fn an_expiration_of_zero_expires_without_a_consumer() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| spec);
@@ -82,7 +82,7 @@ fn an_expiration_of_zero_is_gone_without_a_consumer() {
     });
 }
 
-// rabbitmq: a message behind one that stays is not handed out after its time.
+// rabbitmq: an expired message is not delivered, even if it expired behind the head of the queue.
 #[test]
 fn an_expired_message_behind_another_is_never_delivered() {
     conformance(|ctx| {
@@ -91,7 +91,7 @@ fn an_expired_message_behind_another_is_never_delivered() {
             assert!(channel.publish_confirmed(&expiring(&queue, "stays", LONG_MS)));
             assert!(channel.publish_confirmed(&expiring(&queue, "brief", SHORT_MS)));
             assert!(channel.publish_confirmed(&expiring(&queue, "stays too", LONG_MS)));
-            // The brief one's time passes with a probe that was sent after it.
+            // Once a probe that was published later has expired, so has "brief".
             let probe = ctx.queue("probe");
             channel.declare(&QueueSpec::durable(&probe));
             assert!(channel.publish_confirmed(&expiring(&probe, "probe", "200")));
@@ -106,13 +106,13 @@ fn an_expired_message_behind_another_is_never_delivered() {
     });
 }
 
-// rabbitmq: a message in somebody's hands does not expire, but does when it comes back.
+// rabbitmq: a message does not expire while it is unacked, but does when it is requeued.
 #[test]
-fn an_unacked_message_expires_when_it_comes_back() {
+fn an_unacked_message_expires_when_it_is_requeued() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| spec);
-            // Long enough to be got in time while the disk is busy with other tests.
+            // Long enough for the get to succeed while other tests keep the disk busy.
             channel.publish(&expiring(&queue, "held", "1500"));
             let held = channel.get_soon(&queue);
             let probe = ctx.queue("probe");
@@ -128,7 +128,7 @@ fn an_unacked_message_expires_when_it_comes_back() {
 
 // rabbitmq: expiration is a decimal number of milliseconds as text.
 #[test]
-fn an_expiration_that_is_no_number_closes_the_channel_with_406() {
+fn an_expiration_that_is_not_a_number_closes_the_channel_with_406() {
     conformance(|ctx| {
         let queue = ctx.queue("syntax");
         ctx.channel().declare(&QueueSpec::durable(&queue));
@@ -162,31 +162,31 @@ fn the_expiration_property_is_delivered() {
     });
 }
 
-/// Whether `queue` is there, asked by a connection of its own so that asking closes nothing else.
+/// Returns whether `queue` exists. Uses a separate connection, so that a 404 closes nothing else.
 fn exists(ctx: &integration_tests::TestContext, queue: &str) -> bool {
     let connection = ctx.connect();
     connection
         .channel(1)
         .send(&queue_declare(&QueueSpec::passive(queue)));
-    let patience = integration_tests::connection::TIMEOUT;
+    let timeout = integration_tests::connection::TIMEOUT;
     connection
-        .wait_within(1, &["queue.declare-ok"], patience)
+        .wait_within(1, &["queue.declare-ok"], timeout)
         .is_ok()
 }
 
 // rabbitmq: x-expires
 #[test]
-fn an_unused_queue_is_gone_after_its_time() {
+fn an_unused_queue_is_deleted_after_x_expires() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| spec.argument("x-expires", 1000));
         channel.put_all(&queue, ["goes too"]);
-        // Asking renews the time, so that the test must wait without asking.
+        // A passive declare resets the expiry timer, so the test cannot poll.
         std::thread::sleep(std::time::Duration::from_millis(1500));
         expect_soon("existence", &false, || exists(ctx, &queue));
     });
 }
 
-// rabbitmq: consumers keep a queue.
+// rabbitmq: a queue with consumers is in use.
 #[test]
 fn a_queue_with_a_consumer_does_not_expire() {
     conformance(|ctx| {
@@ -199,7 +199,7 @@ fn a_queue_with_a_consumer_does_not_expire() {
 
 // rabbitmq: declaring and getting count as use.
 #[test]
-fn using_a_queue_renews_its_time() {
+fn using_a_queue_resets_its_expiry() {
     conformance(|ctx| {
         let spec = |spec: QueueSpec| spec.argument("x-expires", 1500);
         let (channel, queue) = queue_of(ctx, "classic", spec);
@@ -211,9 +211,10 @@ fn using_a_queue_renews_its_time() {
     });
 }
 
-// rabbitmq docs: TTL, queues: declaring again is a use. Senders who do so would lose what they have sent.
+// rabbitmq docs: Queue TTL: a redeclare counts as use. Otherwise publishers that rely on this would
+// lose their messages.
 #[test]
-fn declaring_a_quorum_queue_again_renews_its_time() {
+fn redeclaring_a_quorum_queue_resets_its_expiry() {
     conformance(|ctx| {
         let spec = |spec: QueueSpec| spec.argument("x-expires", 1500);
         let (channel, queue) = queue_of(ctx, "quorum", spec);
@@ -237,16 +238,16 @@ fn a_queue_that_is_never_used_expires() {
         for describe in [QueueSpec::durable, QueueSpec::transient, QueueSpec::quorum] {
             let queue = ctx.queue("unused");
             channel.declare(&describe(&queue).argument("x-expires", 100));
-            // A declaration would be a use, so the API has to say when it is gone.
+            // A declare would count as use, so poll the HTTP API instead.
             let path = format!("/api/queues/%2F/{queue}");
             expect_soon("status", &404, || http.status(&path));
         }
     });
 }
 
-// rabbitmq: with a time to live of 0 a message is for waiting consumers, and it never waits again.
+// rabbitmq: a message with a TTL of 0 reaches a waiting consumer, but expires on requeue.
 #[test]
-fn a_requeued_message_with_time_to_live_0_is_gone() {
+fn a_requeued_message_with_ttl_0_expires() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| spec.argument("x-message-ttl", 0));
@@ -259,9 +260,9 @@ fn a_requeued_message_with_time_to_live_0_is_gone() {
     });
 }
 
-// rabbitmq: a time to live of 0 is for consumers that wait
+// rabbitmq: a message with a TTL of 0 reaches only a consumer that is already waiting.
 #[test]
-fn what_lives_for_no_time_is_never_counted_purged_or_kept_for_a_later_consumer() {
+fn a_message_with_ttl_0_is_never_counted_purged_or_kept_for_a_later_consumer() {
     conformance(|ctx| {
         let spec = |spec: QueueSpec| spec.argument("x-message-ttl", 0);
         let (channel, queue) = super::queue_of(ctx, "classic", spec);

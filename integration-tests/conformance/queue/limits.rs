@@ -1,4 +1,4 @@
-//! Length limits, and what happens to the message that is too much.
+//! Queue length limits and overflow behaviour.
 
 use integration_tests::request::basic_nack;
 use integration_tests::{ConsumerSpec, Publication, QueueSpec, conformance};
@@ -12,7 +12,7 @@ fn at_most(count: i32) -> impl FnOnce(QueueSpec) -> QueueSpec {
 
 // rabbitmq: drop-head
 #[test]
-fn the_oldest_messages_go_when_there_are_too_many() {
+fn the_oldest_messages_are_dropped_above_max_length() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, at_most(2));
@@ -25,7 +25,7 @@ fn the_oldest_messages_go_when_there_are_too_many() {
 
 // rabbitmq: x-max-length-bytes counts bodies.
 #[test]
-fn the_oldest_messages_go_when_there_are_too_many_bytes() {
+fn the_oldest_messages_are_dropped_above_max_length_bytes() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length-bytes", 10)
@@ -38,7 +38,7 @@ fn the_oldest_messages_go_when_there_are_too_many_bytes() {
 
 // rabbitmq: whichever limit is met first
 #[test]
-fn both_limits_count() {
+fn both_limits_apply() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length", 3)
@@ -107,9 +107,9 @@ fn a_full_queue_refuses_publishes_with_nack() {
     });
 }
 
-// rabbitmq: without confirms a refused message is just gone.
+// rabbitmq: without confirms, a refused message is dropped silently.
 #[test]
-fn without_confirms_a_refused_message_is_gone() {
+fn without_confirms_a_refused_message_is_dropped() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", |spec| {
             spec.argument("x-max-length", 1)
@@ -122,7 +122,7 @@ fn without_confirms_a_refused_message_is_gone() {
     });
 }
 
-// rabbitmq: one refusal of several queues is a nack; the others keep their copy.
+// rabbitmq: if one of several queues refuses, the publish is nacked; the others keep their copy.
 #[test]
 fn one_full_queue_of_several_is_enough_for_a_nack() {
     conformance(|ctx| {
@@ -130,16 +130,16 @@ fn one_full_queue_of_several_is_enough_for_a_nack() {
             spec.argument("x-max-length", 0)
                 .argument("x-overflow", "reject-publish")
         });
-        let roomy = ctx.queue("roomy");
-        channel.declare(&QueueSpec::durable(&roomy));
+        let unlimited = ctx.queue("roomy");
+        channel.declare(&QueueSpec::durable(&unlimited));
         let exchange = ctx.exchange("both");
         channel.declare_exchange(&integration_tests::ExchangeSpec::durable(
             &exchange, "fanout",
         ));
         channel.bind(&full, &exchange, "");
-        channel.bind(&roomy, &exchange, "");
+        channel.bind(&unlimited, &exchange, "");
         assert!(!channel.publish_confirmed(&Publication::new(&exchange, "", "body")));
-        assert_eq!(channel.take_all(&roomy), ["body"]);
+        assert_eq!(channel.take_all(&unlimited), ["body"]);
     });
 }
 
@@ -158,8 +158,8 @@ fn a_full_quorum_queue_refuses_what_does_not_fit_and_nothing_else() {
         assert_eq!(acks, wanted);
         channel.take(&queue);
         let publish = || channel.publish_confirmed(&Publication::to_queue(&queue, "body"));
-        assert!(publish(), "there is room for one");
-        assert!(!publish(), "and for no more");
+        assert!(publish(), "one more message must fit");
+        assert!(!publish(), "the queue must be full again");
     });
 }
 
@@ -175,43 +175,43 @@ fn a_message_larger_than_the_limit_is_dropped_and_confirmed() {
     });
 }
 
-// rabbitmq: what comes back to a full queue stands in its old place, and the oldest go.
+// rabbitmq: requeued messages return to their original position, so drop-head drops them first.
 #[test]
-fn messages_that_come_back_to_a_full_queue_are_the_ones_to_go() {
+fn messages_requeued_to_a_full_queue_are_dropped_first() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, at_most(2));
             channel.put_all(&queue, ["a", "b"]);
-            let out = [channel.get_soon(&queue), channel.get_soon(&queue)];
+            let unacked = [channel.get_soon(&queue), channel.get_soon(&queue)];
             channel.put_all(&queue, ["c", "d"]);
-            out.iter().for_each(|got| channel.requeue(got));
+            unacked.iter().for_each(|got| channel.requeue(got));
             channel.expect_ready(&queue, 2);
             assert_eq!(channel.take_all(&queue), ["c", "d"], "{kind}");
         }
     });
 }
 
-// rabbitmq: reject-publish refuses publishes, not what comes back.
+// rabbitmq: reject-publish refuses publishes, not requeues.
 #[test]
-fn messages_that_come_back_are_not_refused() {
+fn requeued_messages_are_not_refused() {
     conformance(|ctx| {
         for kind in BOTH {
             let (channel, queue) = queue_of(ctx, kind, |spec| {
                 at_most(2)(spec).argument("x-overflow", "reject-publish")
             });
             channel.put_all(&queue, ["a", "b"]);
-            let out = [channel.get_soon(&queue), channel.get_soon(&queue)];
+            let unacked = [channel.get_soon(&queue), channel.get_soon(&queue)];
             channel.put_all(&queue, ["c", "d"]);
-            out.iter().for_each(|got| channel.requeue(got));
+            unacked.iter().for_each(|got| channel.requeue(got));
             channel.expect_ready(&queue, 4);
             assert_eq!(channel.take_all(&queue), ["a", "b", "c", "d"], "{kind}");
         }
     });
 }
 
-// rabbitmq: classic queues drop before they hand out again.
+// rabbitmq: classic queues apply drop-head before they redeliver.
 #[test]
-fn what_comes_back_to_a_full_classic_queue_goes_although_a_consumer_waits() {
+fn a_full_classic_queue_drops_requeued_messages_although_a_consumer_waits() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", at_most(2));
         channel.prefetch(3);
@@ -225,7 +225,7 @@ fn what_comes_back_to_a_full_classic_queue_goes_although_a_consumer_waits() {
     });
 }
 
-// rabbitmq: the requeue bit of the broker's nack is set, whatever it may mean there.
+// rabbitmq: the broker's nack has the requeue bit set, although it has no meaning there.
 #[test]
 fn the_nack_of_a_refused_publish_has_its_requeue_bit_set() {
     conformance(|ctx| {

@@ -1,4 +1,4 @@
-//! Class queue: declaring, deleting, purging, and what arguments make of a queue.
+//! Class queue: declaring, deleting, purging, and the effects of queue arguments.
 
 mod arguments;
 mod controls;
@@ -16,10 +16,10 @@ mod stream;
 
 use integration_tests::{Channel, QueueSpec, TestContext};
 
-/// The two types that keep messages; most rules hold for both.
+/// Most rules hold for both of these queue types.
 const BOTH: [&str; 2] = ["classic", "quorum"];
 
-/// A durable queue of type `kind` with more arguments, and a channel to use it by.
+/// Declares a durable queue of type `kind`, adjusted by `describe`. Returns a channel and the name.
 fn queue_of(
     ctx: &TestContext,
     kind: &str,

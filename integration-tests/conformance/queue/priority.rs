@@ -4,7 +4,7 @@ use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpe
 
 use super::queue_of;
 
-/// Puts texts with priorities, confirmed.
+/// Publishes each text with its priority, and waits for the confirms.
 fn put(channel: &Channel, queue: &str, texts: &[(&str, Option<u8>)]) {
     for (text, priority) in texts {
         let properties = Properties {
@@ -16,12 +16,12 @@ fn put(channel: &Channel, queue: &str, texts: &[(&str, Option<u8>)]) {
     }
 }
 
-/// Up to `levels` priorities.
+/// Sets `x-max-priority`.
 fn levels(levels: i32) -> impl FnOnce(QueueSpec) -> QueueSpec {
     move |spec| spec.argument("x-max-priority", levels)
 }
 
-// rabbitmq: the highest priority first, the oldest of it first
+// rabbitmq: highest priority first, and FIFO within a priority
 #[test]
 fn the_highest_priority_comes_first() {
     conformance(|ctx| {
@@ -38,9 +38,9 @@ fn the_highest_priority_comes_first() {
     });
 }
 
-// rabbitmq: none is zero; above the highest is the highest.
+// rabbitmq: a missing priority is zero, and one above the maximum counts as the maximum.
 #[test]
-fn no_priority_is_zero_and_too_much_is_the_highest() {
+fn priority_defaults_to_zero_and_is_capped_at_the_maximum() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "classic", levels(2));
         let texts = [
@@ -54,7 +54,7 @@ fn no_priority_is_zero_and_too_much_is_the_highest() {
     });
 }
 
-// rabbitmq: a queue without x-max-priority knows no priorities.
+// rabbitmq: a classic queue without x-max-priority ignores priorities.
 #[test]
 fn a_classic_queue_without_levels_keeps_the_order_of_arrival() {
     conformance(|ctx| {
@@ -68,9 +68,9 @@ fn a_classic_queue_without_levels_keeps_the_order_of_arrival() {
     });
 }
 
-// rabbitmq: quorum queues have 32 levels; none is four.
+// rabbitmq: quorum queues have 32 levels; the default priority is four.
 #[test]
-fn a_quorum_queue_knows_32_priorities() {
+fn a_quorum_queue_has_32_priorities() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         let texts = [
@@ -130,9 +130,9 @@ fn a_full_queue_drops_the_highest_priority_first() {
     });
 }
 
-// rabbitmq: priorities order what has to wait
+// rabbitmq: priorities reorder only the messages that wait in the queue.
 #[test]
-fn a_consumer_that_waits_gets_messages_as_they_come() {
+fn a_waiting_consumer_gets_messages_in_publish_order() {
     conformance(|ctx| {
         for kind in super::BOTH {
             let describe = |spec: QueueSpec| match kind {

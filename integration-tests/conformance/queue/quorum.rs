@@ -1,4 +1,4 @@
-//! What quorum queues do in their own way: what they may not be, how they count deliveries.
+//! Behaviour specific to quorum queues: unsupported properties and delivery counts.
 
 use integration_tests::request::{basic_nack, basic_recover, basic_reject, queue_declare};
 use integration_tests::{
@@ -7,20 +7,20 @@ use integration_tests::{
 
 use super::queue_of;
 
-/// The close that answers a declare.
+/// Sends a declare that must fail, and returns the close.
 fn refused(ctx: &TestContext, spec: &QueueSpec) -> Close {
     ctx.channel().refused(&queue_declare(spec))
 }
 
-/// The close that says that a quorum queue is never so.
-fn never(queue: &str, property: &str) -> Close {
+/// The close expected for a property that quorum queues do not support.
+fn invalid_property(queue: &str, property: &str) -> Close {
     let text = format!(
         "PRECONDITION_FAILED - invalid property '{property}' for queue '{queue}' in vhost '/'"
     );
     Close::channel(406, text, "queue.declare")
 }
 
-/// The counts that a redelivery carries: deliveries counted as failed, and all of them.
+/// Returns `x-delivery-count` (failed deliveries) and `x-acquired-count` (all earlier ones).
 fn counts(delivery: &Delivery) -> (Option<i64>, Option<i64>) {
     let count = |key| delivery.properties.get(key).and_then(Value::as_integer);
     (count("x-delivery-count"), count("x-acquired-count"))
@@ -41,31 +41,31 @@ fn a_transient_quorum_queue_is_refused() {
     conformance(|ctx| {
         let queue = ctx.queue("never");
         let spec = QueueSpec::transient(&queue).argument("x-queue-type", "quorum");
-        assert_eq!(refused(ctx, &spec), never(&queue, "non-durable"));
+        assert_eq!(refused(ctx, &spec), invalid_property(&queue, "non-durable"));
     });
 }
 
-// rabbitmq: quorum queues are nobody's own.
+// rabbitmq: quorum queues cannot be exclusive.
 #[test]
 fn an_exclusive_quorum_queue_is_refused() {
     conformance(|ctx| {
         let queue = ctx.queue("never");
         let close = refused(ctx, &QueueSpec::quorum(&queue).exclusive());
-        assert_eq!(close, never(&queue, "exclusive-owner"));
+        assert_eq!(close, invalid_property(&queue, "exclusive-owner"));
     });
 }
 
-// rabbitmq: quorum queues stay without consumers.
+// rabbitmq: quorum queues cannot be auto-delete.
 #[test]
 fn an_auto_delete_quorum_queue_is_refused() {
     conformance(|ctx| {
         let queue = ctx.queue("never");
         let close = refused(ctx, &QueueSpec::quorum(&queue).auto_delete());
-        assert_eq!(close, never(&queue, "auto-delete"));
+        assert_eq!(close, invalid_property(&queue, "auto-delete"));
     });
 }
 
-// rabbitmq: quorum queues have names of their own.
+// rabbitmq: quorum queues cannot be server-named.
 #[test]
 fn a_quorum_queue_without_a_name_is_refused() {
     conformance(|ctx| {
@@ -103,7 +103,7 @@ fn a_reject_raises_both_counts() {
                 (true, (Some(n), Some(n)))
             );
             channel.send(&basic_nack(again.tag, false, true));
-            // A nack counts as handed out only; take that one off again.
+            // A nack raises only x-acquired-count. Get the message again to check and remove it.
             let last = channel.get_soon(&queue);
             assert_eq!(counts(&last), (Some(n), Some(n + 1)));
             channel.ack(&last);
@@ -115,7 +115,7 @@ fn a_reject_raises_both_counts() {
     });
 }
 
-// rabbitmq: explicit returns may go on for ever.
+// rabbitmq: a message may be nacked any number of times.
 #[test]
 fn nacks_do_not_count_towards_the_limit() {
     conformance(|ctx| {
@@ -133,7 +133,7 @@ fn nacks_do_not_count_towards_the_limit() {
     });
 }
 
-// rabbitmq: recover is an explicit return.
+// rabbitmq: recover counts like a nack, not as a failure.
 #[test]
 fn recover_does_not_count_towards_the_limit() {
     conformance(|ctx| {
@@ -146,9 +146,9 @@ fn recover_does_not_count_towards_the_limit() {
     });
 }
 
-// rabbitmq: the message goes when its failures exceed the limit.
+// rabbitmq: a message is dropped when its failures exceed the limit.
 #[test]
-fn a_message_is_gone_when_its_failures_exceed_the_limit() {
+fn a_message_is_dropped_when_its_failures_exceed_the_limit() {
     conformance(|ctx| {
         let (channel, queue) = with_limit(ctx, 2);
         for _ in 0..3 {
@@ -176,7 +176,7 @@ fn by_default_the_21st_failure_is_the_last() {
     });
 }
 
-// rabbitmq: a negative limit is none.
+// rabbitmq: a negative limit means unlimited.
 #[test]
 fn a_negative_limit_is_no_limit() {
     conformance(|ctx| {
@@ -205,9 +205,9 @@ fn a_lost_connection_counts_as_a_failure() {
     });
 }
 
-// rabbitmq: returned messages come before all others, in the order of their return.
+// rabbitmq: requeued messages come before all others, in the order in which they were requeued.
 #[test]
-fn returned_messages_come_first_in_the_order_of_their_return() {
+fn requeued_messages_come_first_in_requeue_order() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         channel.put_all(&queue, ["a", "b", "c", "d"]);
@@ -220,9 +220,9 @@ fn returned_messages_come_first_in_the_order_of_their_return() {
     });
 }
 
-// rabbitmq: exclusive consumers are overlooked.
+// rabbitmq: quorum queues ignore a consumer's exclusive flag.
 #[test]
-fn the_exclusive_flag_of_a_consumer_means_nothing() {
+fn the_exclusive_flag_of_a_consumer_is_ignored() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         channel.consume(&ConsumerSpec::of(&queue).exclusive());
@@ -232,7 +232,7 @@ fn the_exclusive_flag_of_a_consumer_means_nothing() {
 
 // rabbitmq: a quorum queue confirms and keeps transient messages too.
 #[test]
-fn a_quorum_queue_takes_transient_messages() {
+fn a_quorum_queue_accepts_transient_messages() {
     conformance(|ctx| {
         let (channel, queue) = queue_of(ctx, "quorum", |spec| spec);
         let publication = integration_tests::Publication::to_queue(&queue, "transient");
@@ -241,7 +241,7 @@ fn a_quorum_queue_takes_transient_messages() {
     });
 }
 
-// rabbitmq: a late ack cancels the consumer of a client that can bear it.
+// rabbitmq: an ack timeout cancels the consumer if its client has consumer_cancel_notify.
 #[test]
 fn a_consumer_that_does_not_ack_in_time_is_cancelled() {
     conformance(|ctx| {
@@ -260,7 +260,7 @@ fn a_consumer_that_does_not_ack_in_time_is_cancelled() {
     });
 }
 
-// rabbitmq: a message taken by basic.get costs the channel.
+// rabbitmq: an ack timeout after basic.get closes the channel.
 #[test]
 fn a_late_ack_after_get_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -276,12 +276,12 @@ fn a_late_ack_after_get_closes_the_channel_with_406() {
     });
 }
 
-// rabbitmq: of several properties that it cannot have, auto-delete is told.
+// rabbitmq: of several invalid properties, auto-delete is reported.
 #[test]
 fn auto_delete_is_reported_before_exclusive() {
     conformance(|ctx| {
         let queue = ctx.queue("never");
         let spec = QueueSpec::quorum(&queue).exclusive().auto_delete();
-        assert_eq!(refused(ctx, &spec), never(&queue, "auto-delete"));
+        assert_eq!(refused(ctx, &spec), invalid_property(&queue, "auto-delete"));
     });
 }

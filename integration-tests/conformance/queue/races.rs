@@ -1,40 +1,40 @@
-//! What happens to a queue while others do something else with it.
+//! Concurrent operations on one queue.
 
 use std::thread;
 
 use integration_tests::request::{basic_consume, queue_delete};
 use integration_tests::{Connection, ConsumerSpec, Publication, QueueSpec, conformance};
 
-/// Turns in which the two sides meet in most of all ways.
-const TURNS: usize = 60;
+/// Enough rounds to cover most interleavings of the two sides.
+const ROUNDS: usize = 60;
 
-// rabbitmq: a declare is never told that there is no such queue
+// rabbitmq: a declare never fails with NOT_FOUND.
 #[test]
-fn a_queue_that_others_delete_can_be_declared_all_the_time() {
+fn a_declare_succeeds_during_concurrent_deletes() {
     conformance(|ctx| {
         let (queue, address) = (ctx.queue("contested"), ctx.address());
         let contested = queue.clone();
         let deleting = thread::spawn(move || {
             let channel = Connection::open(address).channel(1);
-            for _ in 0..TURNS {
+            for _ in 0..ROUNDS {
                 channel.delete(&contested);
             }
         });
         let channel = ctx.channel();
-        for _ in 0..TURNS {
+        for _ in 0..ROUNDS {
             channel.declare(&QueueSpec::durable(&queue));
         }
         deleting.join().expect("Deleting always succeeds.");
     });
 }
 
-// rabbitmq: it is refused, or told that its queue has gone
+// rabbitmq: the consumer is refused, or notified that its queue was deleted.
 #[test]
-fn a_consumer_that_comes_to_a_queue_as_it_is_deleted_is_not_left_alone() {
+fn a_consumer_racing_with_a_queue_deletion_is_refused_or_cancelled() {
     conformance(|ctx| {
         let deleter = ctx.channel();
-        for turn in 0..TURNS {
-            let queue = ctx.queue(&format!("going-{turn}"));
+        for round in 0..ROUNDS {
+            let queue = ctx.queue(&format!("going-{round}"));
             deleter.declare(&QueueSpec::durable(&queue));
             let consumer = ctx.channel();
             deleter.send(&queue_delete(&queue));
@@ -48,31 +48,31 @@ fn a_consumer_that_comes_to_a_queue_as_it_is_deleted_is_not_left_alone() {
     });
 }
 
-// rabbitmq: quorum queues; classic ones lose some
+// rabbitmq: true for quorum queues; its classic queues lose some of the messages.
 #[test]
-fn what_one_channel_gives_back_as_its_connection_ends_does_not_go_to_another_of_it() {
+fn messages_requeued_on_disconnect_skip_other_channels_of_that_connection() {
     conformance(|ctx| {
         let queue = ctx.queue("siblings");
         let watcher = ctx.channel();
         watcher.declare(&QueueSpec::quorum(&queue));
         watcher.put_all(&queue, (0..20).map(|number| number.to_string()));
         let connection = Connection::open(ctx.address());
-        let (careless, careful) = (connection.channel(1), connection.channel(2));
-        careful.consume(&ConsumerSpec::of(&queue));
-        assert_eq!(careful.expect_texts(20).len(), 20);
-        careless.consume(&ConsumerSpec::of(&queue).no_ack());
+        let (auto_ack, manual_ack) = (connection.channel(1), connection.channel(2));
+        manual_ack.consume(&ConsumerSpec::of(&queue));
+        assert_eq!(manual_ack.expect_texts(20).len(), 20);
+        auto_ack.consume(&ConsumerSpec::of(&queue).no_ack());
         connection.drop_socket();
         watcher.expect_ready(&queue, 20);
     });
 }
 
 #[test]
-fn who_published_to_a_queue_while_it_was_declared_reaches_it_afterwards() {
+fn a_publisher_racing_with_a_declare_reaches_the_queue_afterwards() {
     conformance(|ctx| {
         let publisher = ctx.channel();
-        // The moment lasts for microseconds.
-        for turn in 0..5 * TURNS {
-            let (queue, address) = (ctx.queue(&format!("coming-{turn}")), ctx.address());
+        // The race window lasts only microseconds.
+        for round in 0..5 * ROUNDS {
+            let (queue, address) = (ctx.queue(&format!("coming-{round}")), ctx.address());
             let (spec, message) = (
                 QueueSpec::durable(&queue),
                 Publication::to_queue(&queue, "!"),

@@ -25,7 +25,7 @@ fn only_the_first_consumer_gets_messages() {
     });
 }
 
-// rabbitmq: the next in age takes over.
+// rabbitmq: the oldest waiting consumer takes over.
 #[test]
 fn the_next_consumer_takes_over_when_the_first_cancels() {
     conformance(|ctx| {
@@ -43,7 +43,7 @@ fn the_next_consumer_takes_over_when_the_first_cancels() {
     });
 }
 
-// rabbitmq: the end of its channel ends the active consumer.
+// rabbitmq: closing its channel removes the active consumer.
 #[test]
 fn the_next_consumer_takes_over_when_the_first_loses_its_connection() {
     conformance(|ctx| {
@@ -58,7 +58,7 @@ fn the_next_consumer_takes_over_when_the_first_loses_its_connection() {
             let back = second.expect_deliveries(2);
             let seen: Vec<_> = back
                 .iter()
-                .map(|came| (came.text(), came.redelivered))
+                .map(|delivery| (delivery.text(), delivery.redelivered))
                 .collect();
             let wanted = [("a".to_owned(), true), ("b".to_owned(), true)];
             assert_eq!(seen, wanted, "{kind}");
@@ -87,7 +87,7 @@ fn get_from_a_classic_queue_works() {
     });
 }
 
-// rabbitmq: a quorum queue refuses basic.get then.
+// rabbitmq: a quorum queue with single active consumer refuses basic.get.
 #[test]
 fn get_from_a_quorum_queue_is_refused() {
     conformance(|ctx| {
@@ -106,7 +106,7 @@ fn get_from_a_quorum_queue_is_refused() {
 #[test]
 fn a_consumer_of_higher_priority_takes_over_in_quorum_queues_only() {
     conformance(|ctx| {
-        for (kind, taker) in [("classic", "early"), ("quorum", "high")] {
+        for (kind, active) in [("classic", "early"), ("quorum", "high")] {
             let (channel, queue) = queue_of(ctx, kind, single);
             let consumers = ctx.channel();
             for (tag, priority) in [("early", 1), ("high", 9)] {
@@ -116,12 +116,12 @@ fn a_consumer_of_higher_priority_takes_over_in_quorum_queues_only() {
             channel.put_all(&queue, ["a", "b"]);
             let tags = consumers.expect_deliveries(2);
             let tags: Vec<&str> = tags.iter().map(|got| got.consumer_tag.as_str()).collect();
-            assert_eq!(tags, [taker, taker], "{kind}");
+            assert_eq!(tags, [active, active], "{kind}");
         }
     });
 }
 
-// rabbitmq: whoever declares a quorum queue is told of the active consumer, not of those that wait.
+// rabbitmq: declare-ok of a quorum queue counts the active consumer, not the waiting ones.
 #[test]
 fn consumers_that_wait_are_counted_in_classic_queues_only() {
     conformance(|ctx| {

@@ -1,4 +1,4 @@
-//! Class tx: publishes and acks that count together.
+//! Class tx: publishes and acks that take effect together.
 
 use integration_tests::request::{basic_ack, confirm_select, queue_declare, queue_delete};
 use integration_tests::{
@@ -18,7 +18,7 @@ fn rollback() -> Method {
     Method::new("tx.rollback", vec![])
 }
 
-/// A transactional channel, a second one that looks on, and a queue with `texts`.
+/// Returns a transactional channel, a second channel to observe with, and a queue with `texts`.
 fn fixture(ctx: &TestContext, texts: &[&str]) -> (Channel, Channel, String) {
     let (channel, watcher) = (ctx.channel(), ctx.channel());
     let queue = ctx.queue("tx");
@@ -38,7 +38,7 @@ fn select_may_be_repeated() {
     });
 }
 
-// amqp 1.9.2.3: publishes count with the commit.
+// amqp 1.9.2.3: publishes take effect on commit.
 #[test]
 fn publishes_are_seen_after_the_commit_only() {
     conformance(|ctx| {
@@ -53,9 +53,9 @@ fn publishes_are_seen_after_the_commit_only() {
     });
 }
 
-// amqp 1.9.2.5: a rollback forgets publishes.
+// amqp 1.9.2.5: a rollback discards publishes.
 #[test]
-fn publishes_are_forgotten_by_a_rollback() {
+fn a_rollback_discards_publishes() {
     conformance(|ctx| {
         let (channel, watcher, queue) = fixture(ctx, &[]);
         channel.put(&queue, "a");
@@ -65,9 +65,9 @@ fn publishes_are_forgotten_by_a_rollback() {
     });
 }
 
-// amqp 1.9.2.3: acks count with the commit.
+// amqp 1.9.2.3: acks take effect on commit.
 #[test]
-fn acks_count_with_the_commit() {
+fn acks_take_effect_on_commit() {
     conformance(|ctx| {
         let (channel, watcher, queue) = fixture(ctx, &["a", "b"]);
         let delivery = channel.get_soon(&queue);
@@ -79,9 +79,9 @@ fn acks_count_with_the_commit() {
     });
 }
 
-// amqp 1.9.2.3: what was not committed did not happen.
+// amqp 1.9.2.3: uncommitted work is discarded.
 #[test]
-fn acks_without_a_commit_do_not_count() {
+fn uncommitted_acks_have_no_effect() {
     conformance(|ctx| {
         let (channel, watcher, queue) = fixture(ctx, &["a"]);
         let delivery = channel.get_soon(&queue);
@@ -94,7 +94,7 @@ fn acks_without_a_commit_do_not_count() {
 
 // rabbitmq: after a rollback messages are unacked as before.
 #[test]
-fn a_rollback_makes_acks_undone_and_requeues_nothing() {
+fn a_rollback_undoes_acks_and_requeues_nothing() {
     conformance(|ctx| {
         let (channel, watcher, queue) = fixture(ctx, &["a"]);
         let delivery = channel.get_soon(&queue);
@@ -108,7 +108,7 @@ fn a_rollback_makes_acks_undone_and_requeues_nothing() {
     });
 }
 
-// rabbitmq: a tag that was acked in the transaction is spent.
+// rabbitmq: a tag that was acked in the transaction cannot be acked again.
 #[test]
 fn acking_twice_in_a_transaction_closes_the_channel_with_406() {
     conformance(|ctx| {
@@ -144,7 +144,7 @@ fn a_transaction_on_a_confirming_channel_closes_it_with_406() {
     });
 }
 
-// rabbitmq: the exchange is looked at when the publish comes.
+// rabbitmq: the exchange is checked when the publish arrives.
 #[test]
 fn a_missing_exchange_is_reported_before_the_commit() {
     conformance(|ctx| {
@@ -185,12 +185,13 @@ fn mandatory_messages_are_returned_with_the_commit() {
         let (channel, _, _) = fixture(ctx, &[]);
         channel.publish(&Publication::new("", &ctx.name("nowhere"), "a").mandatory());
         channel.send(&commit());
-        let came = [(), ()].map(|()| channel.wait_for(&["basic.return", "tx.commit-ok"]).0.name);
-        assert_eq!(came, ["basic.return", "tx.commit-ok"]);
+        let received =
+            [(), ()].map(|()| channel.wait_for(&["basic.return", "tx.commit-ok"]).0.name);
+        assert_eq!(received, ["basic.return", "tx.commit-ok"]);
     });
 }
 
-// amqp 1.9.2.3: routed when it was published, and nowhere to go at the commit.
+// amqp 1.9.2.3: the message had a route when it was published, but has none at the commit.
 #[test]
 fn a_mandatory_message_whose_queue_is_gone_at_the_commit_is_returned() {
     conformance(|ctx| {
@@ -199,12 +200,13 @@ fn a_mandatory_message_whose_queue_is_gone_at_the_commit_is_returned() {
         channel.sync();
         watcher.call(&queue_delete(&queue));
         channel.send(&commit());
-        let came = [(), ()].map(|()| channel.wait_for(&["basic.return", "tx.commit-ok"]).0.name);
-        assert_eq!(came, ["basic.return", "tx.commit-ok"]);
+        let received =
+            [(), ()].map(|()| channel.wait_for(&["basic.return", "tx.commit-ok"]).0.name);
+        assert_eq!(received, ["basic.return", "tx.commit-ok"]);
     });
 }
 
-// rabbitmq: a publish in a transaction lives from the commit on.
+// rabbitmq: the TTL of a transactional publish starts at the commit.
 #[test]
 fn the_time_to_live_of_a_publish_begins_with_the_commit() {
     conformance(|ctx| {
@@ -214,7 +216,7 @@ fn the_time_to_live_of_a_publish_begins_with_the_commit() {
         };
         channel.publish(&brief(&queue));
         channel.sync();
-        // One that was published later and has ended tells that the time has passed.
+        // Once a message that was published later has expired, the TTL has elapsed.
         let clock = ctx.queue("clock");
         watcher.declare(&QueueSpec::durable(&clock));
         watcher.publish(&brief(&clock));
@@ -225,7 +227,7 @@ fn the_time_to_live_of_a_publish_begins_with_the_commit() {
     });
 }
 
-// rabbitmq: direct replies count with the commit, too.
+// rabbitmq: direct replies are transactional too.
 #[test]
 fn a_direct_reply_is_sent_by_the_commit() {
     conformance(|ctx| {
@@ -246,7 +248,7 @@ fn a_direct_reply_is_sent_by_the_commit() {
     });
 }
 
-/// Commits more messages than a full queue takes; the queue keeps what it had.
+/// Commits publishes to a full queue. Asserts that the commit fails and the length is unchanged.
 fn commit_to_a_full_queue(ctx: &TestContext, kind: &str) {
     let (channel, watcher) = (ctx.channel(), ctx.channel());
     let queue = ctx.queue(kind);
@@ -269,7 +271,7 @@ fn commit_to_a_full_queue(ctx: &TestContext, kind: &str) {
     watcher.expect_ready(&queue, full);
 }
 
-// rabbitmq: text
+// rabbitmq: reply text
 #[test]
 fn a_commit_that_a_full_queue_refuses_closes_the_channel_with_406() {
     conformance(|ctx| commit_to_a_full_queue(ctx, "classic"));
@@ -292,7 +294,7 @@ fn a_commit_that_a_queue_refuses_requeues_what_it_acknowledged() {
     });
 }
 
-// amqp 1.9.2.3: a commit that did not happen is told, whatever the type of the queue.
+// amqp 1.9.2.3: a failed commit is reported for every queue type.
 #[test]
 fn a_commit_that_a_full_quorum_queue_refuses_closes_the_channel_with_406() {
     conformance(|ctx| commit_to_a_full_queue(ctx, "quorum"));
@@ -300,7 +302,7 @@ fn a_commit_that_a_full_quorum_queue_refuses_closes_the_channel_with_406() {
 
 // rabbitmq: a commit publishes before it settles.
 #[test]
-fn what_a_commit_publishes_comes_before_what_it_gives_back() {
+fn a_commit_delivers_its_publishes_before_its_requeues() {
     conformance(|ctx| {
         let (channel, consumer, queue) = fixture(ctx, &["old"]);
         let old = channel.get_soon(&queue);
