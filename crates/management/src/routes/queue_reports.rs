@@ -194,7 +194,7 @@ pub(super) async fn remote_owners(api: &Api, queues: Vec<QueueId>) -> Owners {
     let is_upgraded = api
         .broker()
         .metadata()
-        .has_feature(Feature::MessageAccounting);
+        .has_feature(Feature::CompatibleDeclarations);
     if queues.is_empty() || !is_upgraded {
         return Owners::new();
     }
