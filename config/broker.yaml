@@ -588,6 +588,14 @@ cluster:
   # Shared secret that authenticates the nodes. Required when `nodes` is set; never logged.
   # Scope: shared.
   secret: ''
+  # File that holds the secret, instead of `secret`: at most 16KiB, and a final line break is
+  # ignored. Relative to the configuration file's directory. Scope: local.
+  secret_file: null
+  # A second secret with which nodes may link, so that `secret` can be changed node by node.
+  # Scope: local.
+  previous_secret: ''
+  # File that holds the second secret, instead of `previous_secret`. Scope: local.
+  previous_secret_file: null
   # Whether the links between nodes use TLS; the same on all nodes. Both ends present
   # tls.certificate, which must be valid for the host in `nodes` and signed by one of
   # tls.client_authorities. Scope: shared.

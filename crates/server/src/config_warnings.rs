@@ -16,10 +16,16 @@ fn of_cluster_secret(secret: &str) -> Option<&'static str> {
     )
 }
 
-/// Like [`of_cluster_secret`], for a node that is part of a cluster.
+/// Returns a warning about the secrets of a node that is part of a cluster.
 pub(crate) fn of_cluster(loaded: &LoadedSettings) -> Option<&'static str> {
     let cluster = &loaded.settings.cluster;
-    of_cluster_secret(cluster.secret.reveal()).filter(|_| !cluster.nodes.is_empty())
+    let of_previous = (!cluster.previous_secret.reveal().is_empty()).then_some(
+        "whoever knows cluster.previous_secret can still act as a node; remove it once all nodes \
+         run with the new secret",
+    );
+    of_cluster_secret(cluster.secret.reveal())
+        .or(of_previous)
+        .filter(|_| !cluster.nodes.is_empty())
 }
 
 /// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.

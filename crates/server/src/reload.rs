@@ -45,7 +45,7 @@ use cluster_state::PendingFiles;
 use debounce::ChangeDetector;
 use fingerprints::{
     certificates_fingerprint, configuration_fingerprint, new_defaults_fingerprint,
-    policies_fingerprint,
+    policies_fingerprint, secret_files_fingerprint,
 };
 use live_keys::{is_live, merge_live};
 use policies::PolicyPhase;
@@ -88,6 +88,7 @@ pub(crate) struct Reloader<'a> {
     link_files: ChangeDetector,
     /// Files such as `shovels.yaml` that did not exist when the configuration was loaded.
     new_defaults: ChangeDetector,
+    secret_files: ChangeDetector,
     /// `None` until the links are started.
     links: Option<Bridges>,
     /// Whether the files of shovels and upstreams have been accepted since the start.
@@ -127,6 +128,7 @@ impl<'a> Reloader<'a> {
             policies: ChangeDetector::new(policies_fingerprint(&settings)),
             link_files: ChangeDetector::new(link_files_fingerprint(&settings)),
             new_defaults: ChangeDetector::new(new_defaults_fingerprint(sources, &settings)),
+            secret_files: ChangeDetector::new(secret_files_fingerprint(&settings)),
             links: None,
             has_accepted_links: false,
             blank_files: BlankFiles::new(loaded),
@@ -236,6 +238,9 @@ impl<'a> Reloader<'a> {
         let has_new_links = self
             .link_files
             .changed(link_files_fingerprint(&self.settings));
+        let has_new_secrets = self
+            .secret_files
+            .changed(secret_files_fingerprint(&self.settings));
         let has_new_defaults = self
             .new_defaults
             .changed(new_defaults_fingerprint(self.sources, &self.settings));
@@ -244,6 +249,7 @@ impl<'a> Reloader<'a> {
             .changed(configuration_fingerprint(self.sources))
             || has_new_links
             || has_new_defaults
+            || has_new_secrets
         {
             self.read_configuration();
         }

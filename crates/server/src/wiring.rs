@@ -193,7 +193,8 @@ pub(crate) fn cluster_options(
         members: members
             .map(|(node, address)| ClusterMember { node, address })
             .collect(),
-        secret: ClusterSecret::new(cluster.secret.reveal()),
+        secret: ClusterSecret::new(cluster.secret.reveal())
+            .with_previous(cluster.previous_secret.reveal()),
         network: Arc::new(TcpNetwork::new(listener, security)),
         force_new_cluster: false,
         group_size: cluster.group_size as usize,

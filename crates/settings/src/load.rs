@@ -21,7 +21,8 @@ use crate::keys::Keys;
 use crate::layer::{self, Layer, LayerSource};
 use crate::overlay::{self, ChangedKey};
 use crate::rabbitmq_conf::{self, ConfLine, Finding};
-use crate::sections::{Settings, Tls};
+use crate::scalar::Secret;
+use crate::sections::{Cluster, Settings, Tls};
 use crate::service_links::is_service_link;
 use crate::validate;
 use crate::yaml;
@@ -38,6 +39,8 @@ pub(crate) const FEDERATION_DEFAULT: &str = "federation.yaml";
 
 /// A configuration file larger than this is not read.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
+
+const SECRET_BYTES_MAX: u64 = 16 << 10;
 
 /// The largest number of files in `conf.d`. More are an error.
 pub const CONF_D_FILES_MAX: usize = 256;
@@ -165,6 +168,7 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
     )?;
     let changed = overlay::changed_keys(&keys, &layers, &settings);
     resolve_paths(&mut settings, sources.file.as_deref());
+    read_cluster_secrets(&mut settings.cluster)?;
     Ok(LoadedSettings {
         settings,
         files: [rabbitmq.files, later_files].concat(),
@@ -174,6 +178,55 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
         unknown_variables: rabbitmq.unknown_variables,
         other_findings: rabbitmq.findings,
     })
+}
+
+fn read_cluster_secrets(cluster: &mut Cluster) -> Result<(), SettingsError> {
+    let secrets = [
+        (
+            "cluster.secret_file",
+            &cluster.secret_file,
+            &mut cluster.secret,
+        ),
+        (
+            "cluster.previous_secret_file",
+            &cluster.previous_secret_file,
+            &mut cluster.previous_secret,
+        ),
+    ];
+    let mut errors = Vec::new();
+    for (key, file, secret) in secrets {
+        let Some(path) = file else { continue };
+        match read_secret_file(path) {
+            Ok(text) => *secret = Secret::new(text),
+            Err(why) => errors.push(Diagnostic {
+                origin: file_origin(path),
+                key: Some(key.to_owned()),
+                problem: Problem::Refused { why },
+            }),
+        }
+    }
+    fail_if_any(errors)
+}
+
+/// Returns the [`secret_in`] a file.
+pub(crate) fn read_secret_file(path: &Path) -> Result<String, String> {
+    // Opening a named pipe would block.
+    if !path.is_file() {
+        return Err(format!("{} is not a file; check the path", path.display()));
+    }
+    let mut errors = Vec::new();
+    let text = read_bounded_text(path, SECRET_BYTES_MAX, &mut errors);
+    let text = text.ok_or_else(|| SettingsError { errors }.to_string())?;
+    secret_in(&text, &path.display().to_string())
+}
+
+/// Returns a secret without a final line break. An empty one is an error, because a failed template
+/// or mount leaves that.
+pub(crate) fn secret_in(text: &str, source: &str) -> Result<String, String> {
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(format!("{source} is empty; put the secret into it")),
+        secret => Ok(secret.to_owned()),
+    }
 }
 
 fn fail_if_any(errors: Vec<Diagnostic>) -> Result<(), SettingsError> {
@@ -375,6 +428,8 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
         &mut settings.policymaker_links.tls_directory,
         &mut settings.definitions.path,
         &mut settings.audit.file,
+        &mut settings.cluster.secret_file,
+        &mut settings.cluster.previous_secret_file,
         &mut tls.certificate,
         &mut tls.private_key,
         &mut tls.client_authorities,

@@ -206,6 +206,12 @@ pub struct Cluster {
     pub nodes: Vec<String>,
     /// The shared secret that authenticates the nodes.
     pub secret: Secret,
+    /// The file from which a load reads `secret`.
+    pub secret_file: Option<PathBuf>,
+    /// A second secret that is accepted while `secret` is being changed; empty for none.
+    pub previous_secret: Secret,
+    /// The file from which a load reads `previous_secret`.
+    pub previous_secret_file: Option<PathBuf>,
     /// Whether the links between nodes use TLS, with the certificate and the CAs of the `tls`
     /// section.
     pub tls: bool,
@@ -223,6 +229,9 @@ impl Default for Cluster {
             node: 0,
             nodes: Vec::new(),
             secret: Secret::default(),
+            secret_file: None,
+            previous_secret: Secret::default(),
+            previous_secret_file: None,
             tls: false,
             group_size: 3,
             node_timeout: TimeSpan::seconds(30),

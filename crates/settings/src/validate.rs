@@ -459,7 +459,17 @@ fn cluster(settings: &Settings, violations: &mut Violations) {
         "it must be this node's number in cluster.nodes",
     );
     violations.require(
-        !cluster.secret.reveal().is_empty(),
+        cluster.secret.reveal().is_empty() || cluster.secret_file.is_none(),
+        "cluster.secret_file",
+        "cluster.secret is set too; remove one of them",
+    );
+    violations.require(
+        cluster.previous_secret.reveal().is_empty() || cluster.previous_secret_file.is_none(),
+        "cluster.previous_secret_file",
+        "cluster.previous_secret is set too; remove one of them",
+    );
+    violations.require(
+        !cluster.secret.reveal().is_empty() || cluster.secret_file.is_some(),
         "cluster.secret",
         "a cluster needs a secret; set the same one on every node",
     );

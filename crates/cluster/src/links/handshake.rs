@@ -8,6 +8,9 @@
 //! proof = HMAC-SHA256(secret, role · acceptor's nonce · dialer's nonce · both nodes · version)
 //! ```
 //!
+//! While the secret is being changed, a node has two. The acceptor answers with the one that the
+//! dialer has used, and a dialer that is refused tries the other. Nothing else depends on the secret.
+//!
 //! `identity_exchange` continues the handshake.
 
 use std::fmt;
@@ -81,12 +84,28 @@ const PROOF_BYTES: usize = 32;
 
 /// The secret that the nodes of a cluster share.
 #[derive(Clone)]
-pub struct Secret(Vec<u8>);
+pub struct Secret {
+    key: Vec<u8>,
+    previous: Option<Box<Secret>>,
+}
 
 impl Secret {
     /// Creates a secret from any bytes. Longer is safer.
     pub fn new(secret: impl Into<Vec<u8>>) -> Self {
-        Self(secret.into())
+        Self {
+            key: secret.into(),
+            previous: None,
+        }
+    }
+
+    /// Adds the secret that other nodes may still have. An empty one stands for none.
+    pub fn with_previous(mut self, previous: &str) -> Self {
+        self.previous = (!previous.is_empty()).then(|| Box::new(Self::new(previous)));
+        self
+    }
+
+    pub(super) fn previous(&self) -> Option<&Self> {
+        self.previous.as_deref()
     }
 }
 
@@ -109,7 +128,7 @@ struct Transcript {
 
 impl Transcript {
     fn mac(&self, secret: &Secret, role: u8) -> Result<Hmac<Sha256>, LinkError> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(&secret.0).map_err(|_| LinkError::Secret)?;
+        let mut mac = Hmac::<Sha256>::new_from_slice(&secret.key).map_err(|_| LinkError::Secret)?;
         mac.update(&[role]);
         mac.update(&self.acceptor_nonce);
         mac.update(&self.dialer_nonce);
@@ -241,7 +260,10 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream.read_exact(&mut transcript.dialer_nonce).await?;
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
-    transcript.check(secret, DIALER, &proof)?;
+    let secret = std::iter::once(secret)
+        .chain(secret.previous())
+        .find(|own| transcript.check(own, DIALER, &proof).is_ok())
+        .ok_or(LinkError::Secret)?;
     stream
         .write_all(&transcript.proof(secret, ACCEPTOR)?)
         .await?;

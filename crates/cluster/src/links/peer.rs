@@ -76,6 +76,8 @@ pub(super) struct Peer {
     resolved_address: Mutex<Option<SocketAddr>>,
     /// The protocol version of the last handshake; 0 before the first one.
     version: AtomicU16,
+    /// Whether the next handshake uses the previous secret, if there is one.
+    uses_previous_secret: AtomicBool,
     /// Whether the node has left the cluster or moved. The link is then closed and not reconnected.
     closed: AtomicBool,
 }
@@ -94,6 +96,7 @@ impl Peer {
             is_relayed: AtomicBool::new(false),
             resolved_address: Mutex::default(),
             version: AtomicU16::new(0),
+            uses_previous_secret: AtomicBool::new(false),
             closed: AtomicBool::new(false),
         }
     }
@@ -207,7 +210,13 @@ impl Peer {
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let dialing = async {
             let mut stream = self.connect(address, config).await?;
-            self.handshake(&mut stream, config).await?;
+            match self.handshake(&mut stream, config).await {
+                Err(LinkError::Closed) if config.secret.previous().is_some() => {
+                    stream = self.connect(address, config).await?;
+                    self.handshake(&mut stream, config).await?;
+                }
+                other => other?,
+            }
             Ok(stream)
         };
         let dialed = time::timeout(HANDSHAKE_TIME_MAX, dialing).await;
@@ -237,14 +246,24 @@ impl Peer {
         connected.unwrap_or(Err(LinkError::TimedOut))
     }
 
-    /// Runs the handshake as the dialer.
+    /// Runs the handshake as the dialer. If it is refused, the next one uses the other secret.
     pub(super) async fn handshake(
         &self,
         stream: &mut Box<dyn LinkStream>,
         config: &LinkConfig,
     ) -> Result<(), LinkError> {
         let LinkConfig { me, secret, .. } = config;
-        let version = handshake::dial(stream, *me, self.node, secret, VERSIONS).await?;
+        let uses_previous = self.uses_previous_secret.load(Ordering::Relaxed);
+        let secret = secret
+            .previous()
+            .filter(|_| uses_previous)
+            .unwrap_or(secret);
+        let dialed = handshake::dial(stream, *me, self.node, secret, VERSIONS).await;
+        if matches!(dialed, Err(LinkError::Closed)) {
+            self.uses_previous_secret
+                .store(!uses_previous, Ordering::Relaxed);
+        }
+        let version = dialed?;
         config.identity.admit_version(version)?;
         identity_exchange::exchange(stream, &config.identity, HandshakeRole::Dialer(*me)).await?;
         self.version.store(version, Ordering::Release);

@@ -39,3 +39,12 @@ pub(super) fn policies_fingerprint(settings: &Settings) -> Fingerprint {
         None => Fingerprint::default(),
     }
 }
+
+pub(super) fn secret_files_fingerprint(settings: &Settings) -> Fingerprint {
+    let cluster = &settings.cluster;
+    let files = cluster
+        .secret_file
+        .iter()
+        .chain(&cluster.previous_secret_file);
+    Fingerprint::of_files(files.map(PathBuf::as_path))
+}

@@ -239,6 +239,21 @@ const COVERED_BY: &[(&str, &str, &str)] = &[
         LINKS,
         "a_node_with_another_secret_is_refused",
     ),
+    (
+        "cluster.secret_file",
+        LINKS,
+        "the_secret_is_changed_node_by_node",
+    ),
+    (
+        "cluster.previous_secret",
+        LINKS,
+        "the_secret_is_changed_node_by_node",
+    ),
+    (
+        "cluster.previous_secret_file",
+        LINKS,
+        "the_secret_is_changed_node_by_node",
+    ),
     ("cluster.tls", LINKS, "nodes_use_tls_and_refuse_other_peers"),
     (
         "cluster.group_size",

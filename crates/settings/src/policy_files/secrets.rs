@@ -11,9 +11,7 @@ use broker_core::policy_value::PolicyValue;
 
 use super::PolicyFiles;
 use crate::error::{Diagnostic, Problem, SettingsError};
-use crate::load::{file_origin, read_bounded_text};
-
-const SECRET_BYTES_MAX: u64 = 16 << 10;
+use crate::load::{file_origin, read_secret_file, secret_in};
 
 /// The prefixes of a link's keys for each of its ends.
 pub(super) const LINK_ENDS: [&str; 3] = ["", "src-", "dest-"];
@@ -38,33 +36,14 @@ impl SecretSource {
         Self::File(policy_file.with_file_name("").join(secret))
     }
 
-    /// Returns the secret without a final line break. An empty one is an error, because a failed template
-    /// or mount leaves that.
     fn read(&self) -> Result<String, String> {
-        let (text, name) = match self {
-            // Opening a named pipe would block.
-            Self::File(path) if !path.is_file() => {
-                return Err(format!("{} is not a file; check the path", path.display()));
-            }
-            Self::File(path) => {
-                let mut errors = Vec::new();
-                let text = read_bounded_text(path, SECRET_BYTES_MAX, &mut errors);
-                (
-                    text.ok_or_else(|| SettingsError { errors }.to_string())?,
-                    path.display().to_string(),
-                )
-            }
+        match self {
+            Self::File(path) => read_secret_file(path),
             Self::Variable(name) => {
-                let unset = format!("the environment variable {name} is not set, or is not UTF-8");
-                (
-                    std::env::var(name).map_err(|_| unset)?,
-                    format!("the environment variable {name}"),
-                )
+                let source = format!("the environment variable {name}");
+                let unset = format!("{source} is not set, or is not UTF-8");
+                secret_in(&std::env::var(name).map_err(|_| unset)?, &source)
             }
-        };
-        match text.trim_end_matches(['\r', '\n']) {
-            "" => Err(format!("{name} is empty; put the secret into it")),
-            secret => Ok(secret.to_owned()),
         }
     }
 }

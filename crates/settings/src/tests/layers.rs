@@ -292,3 +292,21 @@ fn cluster_nodes_are_listed_singly_or_as_a_range() {
         assert_eq!(members(&[wrong]), None, "{wrong}");
     }
 }
+
+#[test]
+fn the_cluster_secret_is_read_from_a_file_that_must_be_its_only_source() {
+    let text =
+        "listeners: {cluster: 25672}\ncluster: {node: 1, nodes: ['1@a:25672'], secret_file: key}\n";
+    let error = |sources: &Sources| load(sources).expect_err("refused").to_string();
+    let dir = ConfigDir::new().with("broker.yaml", text);
+    assert!(error(&dir.sources()).contains("key is not a file"));
+    let dir = dir.with("key", "\n");
+    assert!(error(&dir.sources()).contains("key is empty"));
+    let dir = dir.with("key", "hunter2\r\n");
+    let mut sources = dir.sources();
+    let loaded = load(&sources).expect("no errors");
+    assert_eq!(loaded.settings.cluster.secret.reveal(), "hunter2");
+    assert!(!format!("{loaded:?}").contains("hunter2"));
+    sources.assignments.push(set("cluster.secret=other"));
+    assert!(error(&sources).contains("cluster.secret is set too"));
+}

@@ -42,12 +42,16 @@ struct Node {
 }
 
 async fn node(number: u64) -> io::Result<Node> {
+    node_with_secret(number, Secret::new("s")).await
+}
+
+async fn node_with_secret(number: u64, secret: Secret) -> io::Result<Node> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
     let links = Links::new(NodeId(number));
     let options = TcpOptions {
         peers: Vec::new(),
-        secret: Secret::new("s"),
+        secret,
         identity: crate::links::identity::tests::identity(),
         network: Arc::new(TcpNetwork::new(listener.into_std()?, None)),
     };
@@ -212,5 +216,26 @@ async fn a_vote_overtakes_a_large_frame_which_arrives_once_and_in_order() -> io:
     let numbers = Vec::from_iter(frames.iter().map(|frame| frame.number));
     assert_eq!(numbers, [3, 1, 2]);
     assert!(frames[1].body == large, "the large frame has changed");
+    Ok(())
+}
+
+#[tokio::test]
+async fn nodes_link_only_if_they_have_a_secret_in_common() -> io::Result<()> {
+    let cases = [
+        ("old", "old", true),
+        ("old", "new", true),
+        ("old", "other", false),
+        ("", "old", false),
+        ("", "", false),
+    ];
+    for (previous, other, is_linked) in cases {
+        let one = node_with_secret(1, Secret::new("new").with_previous(previous)).await?;
+        let two = node_with_secret(2, Secret::new(other)).await?;
+        for (from, to) in [(&one, &two), (&two, &one)] {
+            let peer = Peer::new(to.transport.config.me, to.address.clone());
+            let dialed = peer.dial(&from.transport.config).await;
+            assert_eq!(dialed.is_ok(), is_linked, "{previous:?}, {other:?}");
+        }
+    }
     Ok(())
 }
