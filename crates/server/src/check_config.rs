@@ -65,6 +65,9 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
             );
         }
     }
+    if let Some(link_tls) = crate::link_tls::LinkTls::load(settings)? {
+        link_tls.verify()?;
+    }
     crate::auth_backends::check(settings)?;
     let errors = loaded.findings().into_iter().filter(|found| found.is_error);
     let errors: Vec<String> = errors.map(|found| found.text).collect();

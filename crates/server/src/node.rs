@@ -34,6 +34,7 @@ use crate::audit_outputs;
 use crate::auth_backends;
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
+use crate::link_tls::LinkTls;
 use crate::links;
 use crate::listener_tasks::{Addresses, ListenerTasks};
 use crate::logging::LogLevel;
@@ -41,7 +42,7 @@ use crate::reload::{LiveComponents, Reloader};
 use crate::revisions::FileRevisions;
 use crate::signals::{DrainOutcome, SignalAction, Signals, drain};
 use crate::user_directory::MetadataDirectory;
-use crate::{boot_definitions, config_warnings, first_run, link_tls, listen, systemd, wiring};
+use crate::{boot_definitions, config_warnings, first_run, listen, systemd, wiring};
 
 const AMQP: &str = "listeners.amqp";
 const AMQPS: &str = "listeners.amqps";
@@ -66,8 +67,9 @@ pub(crate) async fn run(
     let settings = &loaded.settings;
     let link_parameters =
         links::read_link_files(settings, &loaded.blank_files).map_err(Failure::LinkFile)?;
+    let link_tls = LinkTls::load(settings)?.inspect(LinkTls::log_if_refused);
     let broker = tokio::select! {
-        opened = open_with_progress(settings, forget_others) => opened?,
+        opened = open_with_progress(settings, link_tls.clone(), forget_others) => opened?,
         // Recovery can take long. Interrupting it is safe, because it changes no confirmed data.
         () = signals.wait_for_stop() => return Ok(()),
     };
@@ -81,8 +83,16 @@ pub(crate) async fn run(
     };
     let (handle, requests) = management::reload_channel();
     let mut revisions = FileRevisions::new(broker.clone());
-    let sockets =
-        prepare_and_bind(&loaded, &broker, &mut revisions, first_user, handle, level).await;
+    let sockets = prepare_and_bind(
+        &loaded,
+        &broker,
+        &mut revisions,
+        first_user,
+        handle,
+        level,
+        link_tls,
+    )
+    .await;
     let started = match sockets {
         Ok((sockets, parts)) => {
             let mut reload = Reloader::new(sources, &loaded, parts, requests, revisions);
@@ -138,10 +148,14 @@ pub(crate) async fn run(
 const QUICK_START: Duration = Duration::from_secs(1);
 
 /// Opens the broker, and meanwhile reports to probes and operators what the node is waiting for.
-async fn open_with_progress(settings: &Settings, forget_others: bool) -> Result<Broker, Failure> {
+async fn open_with_progress(
+    settings: &Settings,
+    link_tls: Option<LinkTls>,
+    forget_others: bool,
+) -> Result<Broker, Failure> {
     let (startup, opened) = (Startup::default(), CancellationToken::new());
     let opening = async {
-        let broker = open(settings, forget_others, &startup).await;
+        let broker = open(settings, link_tls, forget_others, &startup).await;
         opened.cancel();
         broker
     };
@@ -183,6 +197,7 @@ async fn report_startup(settings: &Settings, startup: &Startup, until: &Cancella
 
 async fn open(
     settings: &Settings,
+    link_tls: Option<LinkTls>,
     forget_others: bool,
     startup: &Startup,
 ) -> Result<Broker, Failure> {
@@ -191,7 +206,7 @@ async fn open(
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
     broker::set_worker_count(workers);
     options.parallel_apply = ParallelApply::for_workers(workers);
-    options.cluster = cluster(settings)?;
+    options.cluster = cluster(settings, link_tls)?;
     match &mut options.cluster {
         Some(cluster) => cluster.force_new_cluster = forget_others,
         None if forget_others => return Err(Failure::NoCluster),
@@ -238,13 +253,16 @@ impl BoundListeners {
 }
 
 /// Binds the cluster listener and returns the cluster options; `None` for a standalone node.
-fn cluster(settings: &Settings) -> Result<Option<broker::ClusterOptions>, Failure> {
+fn cluster(
+    settings: &Settings,
+    link_tls: Option<LinkTls>,
+) -> Result<Option<broker::ClusterOptions>, Failure> {
     if settings.cluster.nodes.is_empty() {
         return Ok(None);
     }
     let open = |address| platform::listen(address, platform::BACKLOG_DEFAULT);
     let listener = listen::bind(CLUSTER, settings.listeners.cluster, open)?;
-    let security = link_tls::security(settings)?;
+    let security = link_tls.map(|own| Arc::new(own) as Arc<dyn broker::LinkSecurity>);
     Ok(listener.map(|listener| wiring::cluster_options(settings, listener, security)))
 }
 
@@ -256,6 +274,7 @@ async fn prepare_and_bind(
     first_user: &FirstUser,
     handle: ReloadHandle,
     level: LogLevel,
+    link_tls: Option<LinkTls>,
 ) -> Result<(BoundListeners, LiveComponents), Failure> {
     let settings = &loaded.settings;
     prepare(settings, broker, revisions, first_user).await?;
@@ -281,6 +300,7 @@ async fn prepare_and_bind(
         amqp: options,
         tls,
         https,
+        link_tls,
         broker: broker.clone(),
     };
     let sockets = bind(settings, &parts, &management)?;

@@ -22,6 +22,7 @@ mod missing_vhosts;
 mod policies;
 
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use amqp_server::LiveOptions;
 use auth::Authenticator;
@@ -35,6 +36,7 @@ use tokio::sync::oneshot;
 
 use crate::descriptors::DescriptorBudget;
 use crate::failure::Failure;
+use crate::link_tls::LinkTls;
 use crate::links::{LinkFiles, link_files_fingerprint, read_link_files};
 use crate::logging::LogLevel;
 use crate::revisions::{FileRevisions, FileSet};
@@ -50,6 +52,9 @@ use fingerprints::{
 use live_keys::{is_live, merge_live};
 use policies::PolicyPhase;
 
+/// How soon a refused certificate of cluster links is tried again. It may not have been valid yet.
+const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(60);
+
 /// The components of a running broker that accept new settings.
 pub(crate) struct LiveComponents {
     pub(crate) level: LogLevel,
@@ -57,19 +62,27 @@ pub(crate) struct LiveComponents {
     pub(crate) amqp: LiveOptions,
     pub(crate) tls: Option<TlsAcceptor>,
     pub(crate) https: Option<TlsAcceptor>,
+    pub(crate) link_tls: Option<LinkTls>,
     pub(crate) broker: Broker,
 }
 
 impl LiveComponents {
-    /// Reloads the TLS files of both kinds of listener, or of neither.
+    /// Reloads the TLS files of both kinds of listener and of the cluster links, or of none.
     fn reload_tls(&self, settings: &Settings) -> Result<(), TlsError> {
         let amqps = self.tls.as_ref().zip(wiring::tls_options(settings));
         let https = self.https.as_ref().zip(wiring::https_options(settings));
         if let (Some(_), Some((_, options))) = (&amqps, &https) {
             TlsAcceptor::load(options)?;
         }
+        let links = match self.link_tls.as_ref().zip(wiring::tls_options(settings)) {
+            Some((link_tls, options)) => Some((link_tls, link_tls.read(options)?)),
+            None => None,
+        };
         for (acceptor, options) in amqps.into_iter().chain(https) {
             acceptor.reload(&options)?;
+        }
+        if let Some((link_tls, credentials)) = links {
+            link_tls.set(credentials);
         }
         Ok(())
     }
@@ -83,6 +96,7 @@ pub(crate) struct Reloader<'a> {
     requests: ReloadRequests,
     configuration: ChangeDetector,
     certificates: ChangeDetector,
+    certificates_refused_at: Option<Instant>,
     policies: ChangeDetector,
     /// The files of shovels and upstreams are reloaded as a part of the configuration.
     link_files: ChangeDetector,
@@ -125,6 +139,7 @@ impl<'a> Reloader<'a> {
             sources,
             configuration: ChangeDetector::new(configuration_fingerprint(sources)),
             certificates: ChangeDetector::new(certificates_fingerprint(&settings)),
+            certificates_refused_at: None,
             policies: ChangeDetector::new(policies_fingerprint(&settings)),
             link_files: ChangeDetector::new(link_files_fingerprint(&settings)),
             new_defaults: ChangeDetector::new(new_defaults_fingerprint(sources, &settings)),
@@ -256,6 +271,7 @@ impl<'a> Reloader<'a> {
         if self
             .certificates
             .changed(certificates_fingerprint(&self.settings))
+            || self.is_certificate_retry_due()
         {
             self.read_certificates();
             if self.is_configuration_waiting_for_tls {
@@ -314,6 +330,7 @@ impl<'a> Reloader<'a> {
             Err(errors) => return self.report_configuration_errors(errors.into_iter()),
         };
         if let Err(error) = self.components.reload_tls(&wanted) {
+            self.certificates_refused_at = Some(Instant::now());
             self.is_configuration_waiting_for_tls = true;
             return self.report_configuration_errors(std::iter::once(error.to_string()));
         }
@@ -376,7 +393,13 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    fn read_certificates(&self) {
+    fn is_certificate_retry_due(&self) -> bool {
+        let is_due = |at: Instant| at.elapsed() >= CERTIFICATE_RETRY_DELAY;
+        self.components.link_tls.is_some() && self.certificates_refused_at.is_some_and(is_due)
+    }
+
+    fn read_certificates(&mut self) {
+        self.certificates_refused_at = None;
         if self.components.tls.is_none() && self.components.https.is_none() {
             return;
         }
@@ -394,6 +417,7 @@ impl<'a> Reloader<'a> {
                     status.configuration.failures += 1;
                     status.certificate_faults = vec![error.to_string()];
                 });
+                self.certificates_refused_at = Some(Instant::now());
                 tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
                 self.components
                     .broker

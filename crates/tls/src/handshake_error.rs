@@ -63,7 +63,7 @@ pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
         .is_some_and(|inner| inner.is::<Explanation>())
 }
 
-fn explain(error: &Error, peer: PeerKind, presented: Option<&[u8]>) -> Option<String> {
+pub(crate) fn explain(error: &Error, peer: PeerKind, presented: Option<&[u8]>) -> Option<String> {
     let who = match peer {
         PeerKind::Client => "client",
         PeerKind::Node => "node",

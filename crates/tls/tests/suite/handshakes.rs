@@ -216,3 +216,29 @@ async fn nodes_link_by_ipv6_literal_and_an_expired_crl_does_not_separate_them() 
     let error = dialled.expect_err("another name").to_string();
     assert_mentions(&error, &["alternative names", "subjectAltName=DNS:HOST"]);
 }
+
+#[test]
+fn a_node_finds_what_its_peers_would_refuse_in_its_certificate() {
+    let site = Site::new();
+    let verify = |params: &CertificateParams, issuer: &Authority| {
+        let verified = site.client(params, issuer, "").verify_as_peer("[::1]");
+        verified.map_err(|error| error.to_string())
+    };
+    let valid = || params("::1", 7);
+    assert_eq!(verify(&valid(), &site.root), Ok(()));
+    let (mut server_only, mut client_only, mut expired) = (valid(), valid(), valid());
+    server_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    client_only.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    expired.not_after = date_time_ymd(2021, 1, 1);
+    let other = authority("other", 1, None);
+    for (params, issuer, expected) in [
+        (server_only, &site.root, "extended key usage"),
+        (client_only, &site.root, "extended key usage"),
+        (expired, &site.root, "has expired"),
+        (params("other.test", 7), &site.root, "alternative names"),
+        (valid(), &other, "its issuer is not in"),
+    ] {
+        let error = verify(&params, issuer).expect_err("refused");
+        assert_mentions(&error, &["client.pem", expected]);
+    }
+}
