@@ -8,6 +8,7 @@ mod consumer_pools;
 mod federation;
 mod flow_scenarios;
 mod http_backend;
+mod ineffective_settings;
 mod lapin_calls;
 mod lapin_client;
 mod lapin_fixture;

@@ -55,6 +55,8 @@ pub struct ManagementOptions {
     pub metrics_need_login: bool,
     /// Problems with the configuration, for `sluicectl doctor`.
     pub configuration_findings: Vec<ConfigurationFinding>,
+    /// The keys of the values that the Helm chart was given and does not know.
+    pub unknown_chart_values: Vec<String>,
 }
 
 /// Cross-origin resource sharing.
@@ -117,6 +119,7 @@ impl ManagementOptions {
             single_sign_on: SingleSignOn::default(),
             metrics_need_login: false,
             configuration_findings: Vec::new(),
+            unknown_chart_values: Vec::new(),
         }
     }
 }

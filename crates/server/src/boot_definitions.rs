@@ -92,6 +92,14 @@ pub(crate) fn revision(path: &Path) -> Result<Revision, SettingsError> {
     read(path).map(|(_, hash)| Revision::of(&hash))
 }
 
+/// Returns whether the files define something, and differ from those that were last imported. Blocks.
+pub(crate) fn have_changed(broker: &Broker, path: &Path) -> Result<bool, SettingsError> {
+    let (files, hash) = read(path)?;
+    let is_imported =
+        text_of(&broker.metadata(), Metadata::DEFINITIONS_HASH) == Some(hash.as_str());
+    Ok(!is_imported && files.iter().any(|(_, found)| !defines_nothing(found)))
+}
+
 fn defines_nothing(definitions: &Definitions) -> bool {
     *definitions == Definitions::default()
 }

@@ -289,6 +289,7 @@ async fn prepare_and_bind(
     let mut http = wiring::management_options(settings, &loaded.files, handle);
     http.single_sign_on = crate::oauth2::single_sign_on(settings)?;
     http.configuration_findings = wiring::configuration_findings(loaded);
+    http.unknown_chart_values = wiring::unknown_chart_values(loaded);
     let management = Management::new(
         broker.clone(),
         authenticator.clone(),

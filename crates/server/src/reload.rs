@@ -110,6 +110,8 @@ pub(crate) struct Reloader<'a> {
     blank_files: BlankFiles,
     /// Whether the policy files must be read although they have not changed.
     are_policies_due: bool,
+    /// Whether the last reload of all files found definitions that only a start imports.
+    has_new_definitions: bool,
     vhost_defaults: VhostDefaults,
     /// Whether the configuration was last refused only because the TLS files were invalid.
     is_configuration_waiting_for_tls: bool,
@@ -148,6 +150,7 @@ impl<'a> Reloader<'a> {
             has_accepted_links: false,
             blank_files: BlankFiles::new(loaded),
             are_policies_due: false,
+            has_new_definitions: false,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
             components,
@@ -234,6 +237,7 @@ impl<'a> Reloader<'a> {
     /// Reloads all files, whether or not they have changed.
     pub(crate) async fn reload_all(&mut self) {
         systemd::reloading();
+        self.has_new_definitions = self.have_definitions_changed().await;
         self.configuration
             .mark_read(configuration_fingerprint(self.sources));
         self.read_configuration();
@@ -317,8 +321,13 @@ impl<'a> Reloader<'a> {
             return self.report_configuration_errors(emptied.into_iter());
         }
         let differing = settings::differing_keys(&self.settings, &loaded.settings);
-        let (live, restart): (Vec<String>, Vec<String>) =
+        let (live, mut restart): (Vec<String>, Vec<String>) =
             differing.into_iter().partition(|key| is_live(key));
+        if self.has_new_definitions
+            && loaded.settings.definitions.path == self.settings.definitions.path
+        {
+            restart.push("definitions.path".to_owned());
+        }
         let wanted = merge_live(&self.settings, &loaded.settings);
         // Run the steps that can fail before changing anything else.
         if wanted.shovels == self.settings.shovels && wanted.federation == self.settings.federation

@@ -427,8 +427,20 @@ pub(crate) fn management_options(
 pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<ConfigurationFinding> {
     let findings = loaded.findings().into_iter();
     findings
+        // These are a problem, which `doctor` shows too.
+        .filter(|finding| !finding.text.contains(CHART_VALUE_PREFIX))
         .map(|settings::Finding { is_error, text }| ConfigurationFinding { is_error, text })
         .collect()
+}
+
+/// The Helm chart passes each key that it does not know as a RabbitMQ setting with this prefix.
+const CHART_VALUE_PREFIX: &str = "helm_values.";
+
+/// Returns the keys that the Helm chart has reported as unknown.
+pub(crate) fn unknown_chart_values(loaded: &LoadedSettings) -> Vec<String> {
+    let lines = loaded.rabbitmq_conf.iter();
+    let keys = lines.filter_map(|line| line.name.strip_prefix(CHART_VALUE_PREFIX));
+    keys.map(str::to_owned).collect()
 }
 
 /// Returns the settings as JSON for operators, without secrets, also those in URLs.

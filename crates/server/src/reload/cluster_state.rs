@@ -125,6 +125,22 @@ impl Reloader<'_> {
         }
     }
 
+    /// Returns whether the definitions files have changed. Superseded ones have their own problem.
+    pub(super) async fn have_definitions_changed(&self) -> bool {
+        let path = self.settings.definitions.path.clone();
+        let Some(path) = path.filter(|_| !self.revisions.differs(FileSet::Definitions)) else {
+            return false;
+        };
+        let broker = self.components.broker.clone();
+        let reading = tokio::task::spawn_blocking(move || {
+            boot_definitions::have_changed(&broker, &path).unwrap_or_else(|error| {
+                tracing::error!(%error, "the next start will fail to read the definitions; correct them");
+                true
+            })
+        });
+        reading.await.unwrap_or(false)
+    }
+
     /// Definitions are imported only at a start, but their problem ends as soon as the files agree.
     async fn watch_superseded_definitions(&mut self) {
         let set = FileSet::Definitions;

@@ -57,6 +57,8 @@ impl ProblemFilter {
                         | Kind::ReloadFailed
                         | Kind::ReplicaDiffers
                         | Kind::SettingsDiffer
+                        | Kind::RestartNeeded
+                        | Kind::UnknownChartValues
                         | Kind::NodeSlow
                 );
                 !needs_monitor || self.caller.is_monitor()

@@ -1,4 +1,4 @@
-//! Checks that this node has the same shared settings as the other nodes.
+//! Checks that this node's settings are in effect, and that the shared ones equal those of the other nodes.
 
 use broker::admin::SettingDifference;
 use management_api::text::counted;
@@ -14,6 +14,17 @@ const VALUE_CHARS_MAX: usize = 80;
 
 pub(super) fn run(check: &mut Check<'_>) {
     let api = check.api;
+    let changed = api
+        .reload_handle()
+        .map(|own| own.load_status().restart_needed);
+    if let Some(keys) = changed.filter(|keys| !keys.is_empty()) {
+        super::node_checks::add(check, api.node(), NodeCondition::RestartNeeded(keys));
+    }
+    let unknown = &api.options().unknown_chart_values;
+    if !unknown.is_empty() {
+        let condition = NodeCondition::UnknownChartValues(unknown.clone());
+        super::node_checks::add(check, api.node(), condition);
+    }
     let differences = api.broker().setting_differences();
     if !differences.is_empty() {
         let condition = NodeCondition::SettingsDiffer(differences);
