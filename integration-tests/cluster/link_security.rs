@@ -2,11 +2,14 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::thread;
 
 use integration_tests::{Publication, QueueSpec, expect_soon};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+};
 
-use crate::local_cluster::TestCluster;
+use crate::local_cluster::{TestCluster, others};
 
 /// Files of an authority and of a certificate for this machine.
 struct Certificates(tempfile::TempDir);
@@ -19,8 +22,14 @@ impl Certificates {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, key()).expect("It signs itself.");
         let own_key = key();
-        let own = CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()])
-            .expect("These are names.")
+        let mut params =
+            CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()])
+                .expect("These are names.");
+        let own = params
+            .signed_by(&own_key, &authority)
+            .expect("The authority signs.");
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        let server_only = params
             .signed_by(&own_key, &authority)
             .expect("The authority signs.");
         let write = |name: &str, pem: String| {
@@ -29,6 +38,8 @@ impl Certificates {
         };
         write("authority.pem", authority.pem());
         write("certificate.pem", own.pem());
+        write("copy.pem", own.pem());
+        write("server-only.pem", server_only.pem());
         write("key.pem", own_key.serialize_pem());
         Certificates(dir)
     }
@@ -90,4 +101,96 @@ fn a_node_with_another_secret_is_refused() {
         log.contains("cluster.secret must be the same on every node")
     };
     expect_soon("it is told why", &true, shown);
+}
+
+/// Starts three nodes with the quorum queue `q`.
+fn cluster_with_queue(settings: &[&str]) -> TestCluster {
+    let cluster = TestCluster::of_nodes(3, settings);
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    cluster.expect_equal_members(["q".to_owned()].into_iter());
+    cluster
+}
+
+/// Restarts a node with these settings, while a client of another one publishes to `q`. Returns the
+/// number of messages, all of which must be confirmed.
+fn restart_under_traffic(cluster: &mut TestCluster, node: u64, settings: &[&str]) -> u64 {
+    let channel = cluster.channel(others(node)[0]);
+    let options = Vec::from_iter(settings.iter().flat_map(|setting| ["--set", *setting]));
+    let mut confirmed = 0;
+    thread::scope(|scope| {
+        let restart = scope.spawn(|| {
+            cluster.terminate_nodes(&[node]);
+            cluster.restart_with(node, &options);
+        });
+        while confirmed == 0 || !restart.is_finished() {
+            assert!(channel.publish_confirmed(&Publication::to_queue("q", "m")));
+            confirmed += 1;
+        }
+    });
+    cluster.expect_equal_members(["q".to_owned()].into_iter());
+    confirmed
+}
+
+#[test]
+fn the_secret_is_changed_node_by_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = |key: &str, secret: &str| {
+        let path = dir.path().join(key);
+        std::fs::write(&path, format!("{secret}\n")).expect("written");
+        format!("cluster.{key}={}", path.display())
+    };
+    let (new, old) = (
+        file("secret_file", "new"),
+        file("previous_secret_file", "old"),
+    );
+    let (new, old, unset) = (new.as_str(), old.as_str(), "cluster.secret=");
+    let mut cluster = cluster_with_queue(&["cluster.secret=old"]);
+    let steps: [(u64, &[&str]); 6] = [
+        (1, &[unset, new, old]),
+        (2, &["cluster.secret=new", "cluster.previous_secret=old"]),
+        (3, &[unset, new, old]),
+        (1, &[unset, new]),
+        (2, &["cluster.secret=new"]),
+        (3, &[unset, new]),
+    ];
+    let mut confirmed = 0;
+    for (node, settings) in steps {
+        confirmed += restart_under_traffic(&mut cluster, node, settings);
+    }
+    cluster.expect_messages("q", confirmed, 3);
+
+    file("secret_file", "newer");
+    expect_soon("the nodes that read the file await a restart", &2, || {
+        let problems = cluster.http(2).problems("restart-needed");
+        problems
+            .iter()
+            .filter(|own| own["cause"] == "cluster.secret")
+            .count()
+    });
+}
+
+#[test]
+fn a_certificate_that_peers_would_refuse_is_not_used() {
+    let certificates = Certificates::make();
+    let settings = certificates.settings();
+    let mut cluster = cluster_with_queue(&Vec::from_iter(settings.iter().map(String::as_str)));
+    let path = |name: &str| certificates.0.path().join(name);
+    std::fs::rename(path("server-only.pem"), path("certificate.pem")).expect("renamed");
+    cluster.http(1).expect_problem("extended key usage");
+    let checked = cluster.node(1).try_task(&["check-config"]);
+    let errors = String::from_utf8_lossy(&checked.stderr);
+    assert!(
+        !checked.status.success() && errors.contains("extended key usage"),
+        "{errors}"
+    );
+
+    // The other two need their previous certificate to link with this node again.
+    let valid = format!("tls.certificate={}", path("copy.pem").display());
+    let confirmed = restart_under_traffic(&mut cluster, 3, &[valid.as_str()]);
+    cluster.expect_messages("q", confirmed, 3);
+
+    std::fs::copy(path("copy.pem"), path("certificate.pem")).expect("copied");
+    expect_soon("problems", &0, || {
+        cluster.http(1).problems("reload-failed").len()
+    });
 }
