@@ -447,3 +447,18 @@ vhosts:
         .get("/api/definitions?file_links=true");
     assert!(!sent.to_string().contains("hunter2"));
 }
+
+#[test]
+fn an_export_has_the_defaults_of_vhosts() {
+    let fixture = Fixture::start(
+        "version: 2\nvhosts: {/: {defaults: {hold-timeout: 30s}}}",
+        true,
+    );
+    for command in ["policy export", "policy export --vhost /"] {
+        let (exported, _) = fixture.sluicectl(0, command);
+        assert!(
+            exported.contains("defaults:\n      hold-timeout: 30s"),
+            "{exported}"
+        );
+    }
+}

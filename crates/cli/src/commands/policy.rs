@@ -172,14 +172,21 @@ fn accept(context: &CommandContext, id: &str) -> Result<()> {
 fn export(context: &CommandContext, from: Option<&str>) -> Result<()> {
     let document = match from {
         Some(file) => definitions::read(file)?,
-        None => context
-            .client()?
-            .get(&format!("{}?file_links=true", definitions::path(context)))?,
+        None => context.client()?.get(&format!(
+            "{}?file_links=true&vhost_defaults=true",
+            definitions::path(context)
+        ))?,
     };
     let cannot = |why: String| Failure::new(EX_DATAERR, "cannot convert the definitions").why(why);
+    let defaults = serde_json::from_value::<Option<_>>(document["vhost_defaults"].clone());
+    let defaults = defaults.map_err(|error| cannot(error.to_string()))?;
     let definitions =
         serde_json::from_value(document).map_err(|error| cannot(error.to_string()))?;
-    let export = settings::export_policy_file(definitions, &VhostName::new(context.vhost()));
+    let export = settings::export_policy_file(
+        definitions,
+        defaults.unwrap_or_default(),
+        &VhostName::new(context.vhost()),
+    );
     let export = export.map_err(|refusal| cannot(refusal.to_string()))?;
     for warning in &export.warnings {
         print_error(&format!("warning: {warning}"));

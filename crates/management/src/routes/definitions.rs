@@ -14,11 +14,11 @@ use broker_core::definitions::{
     Definitions, ExporterInfo, ImportError, ImportNote, ImportPlan, ImportReport, ImportedObject,
     ParameterDefinition, unknown_fields,
 };
-use broker_core::metadata::{Destination, Metadata, MetadataChange, ParameterAuthor};
+use broker_core::metadata::{Destination, FileDefaults, Metadata, MetadataChange, ParameterAuthor};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Refusal, UserName, VhostName, secrets};
 use management_api::{ImportItem, encoded};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::RouteTable;
@@ -33,12 +33,20 @@ use crate::http::path_params::Path;
 use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::state::Api;
 
-const EXPORT_QUERY: &[QueryParameter] = &[QueryParameter {
-    name: "file_links",
-    json_type: "boolean",
-    description: "Also list the shovels and upstreams that files define. The value is `null` for one \
+const EXPORT_QUERY: &[QueryParameter] = &[
+    QueryParameter {
+        name: "file_links",
+        json_type: "boolean",
+        description: "Also list the shovels and upstreams that files define. The value is `null` for one \
                   that has credentials or belongs to a node's configuration.",
-}];
+    },
+    QueryParameter {
+        name: "vhost_defaults",
+        json_type: "boolean",
+        description: "Also list the `defaults` that policy files have given to virtual hosts. An import \
+                  does not apply them.",
+    },
+];
 
 const IMPORT_QUERY: &[QueryParameter] = &[QueryParameter {
     name: "report",
@@ -88,7 +96,7 @@ async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) ->
         if let Some(parameters) = &mut definitions.global_parameters {
             parameters.retain(|own| !own.name.starts_with(broker::FILE_REVISIONS_PREFIX));
         }
-        export_response(&definitions, &query, &headers)
+        export_response(&api, &definitions, &query, &headers)
     })
     .await
 }
@@ -139,16 +147,47 @@ fn add_file_links(metadata: &Metadata, definitions: &mut Definitions) {
     }
 }
 
+/// Definitions, and what only a policy file can hold.
+#[derive(Serialize)]
+struct Export<'a> {
+    #[serde(flatten)]
+    definitions: &'a Definitions,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    vhost_defaults: Vec<FileDefaults>,
+}
+
+fn vhost_defaults(metadata: &Metadata, only_vhost: Option<&VhostName>) -> Vec<FileDefaults> {
+    metadata
+        .vhosts()
+        .filter(|own| {
+            !own.defaults().is_empty() && only_vhost.is_none_or(|name| name == own.name())
+        })
+        .map(|own| FileDefaults {
+            vhost: own.name().clone(),
+            definition: PolicyValue::Map(Vec::from_iter(own.defaults().clone())),
+        })
+        .collect()
+}
+
 /// Builds the response of an export. It has an `ETag`, so that a client can skip an unchanged
 /// export. If the query gives a file name, it is sent as an attachment with that name.
 // rabbitmq: etag and if-none-match; the parameter `download`
 fn export_response(
+    api: &Api,
     definitions: &Definitions,
     query: &ListQuery,
     request_headers: &HeaderMap,
 ) -> Result<Response> {
     let broken = |why: String| ApiError::Internal(format!("failed to export definitions: {why}"));
-    let json = serde_json::to_vec(definitions).map_err(|error| broken(error.to_string()))?;
+    let mut export = Export {
+        definitions,
+        vhost_defaults: Vec::new(),
+    };
+    if query.is_true("vhost_defaults") {
+        let only_vhost = definitions.original_vhost_name.as_ref();
+        export.vhost_defaults = vhost_defaults(&api.broker().metadata(), only_vhost);
+    }
+    let json = serde_json::to_vec(&export).map_err(|error| broken(error.to_string()))?;
     let mut hasher = DefaultHasher::new();
     json.hash(&mut hasher);
     let tag = HeaderValue::try_from(format!("\"{:016x}\"", hasher.finish()))
@@ -186,7 +225,7 @@ async fn export_vhost(
             add_file_links(&api.broker().metadata(), &mut definitions);
         }
         omit_default_dead_letter_queues(&api, &mut definitions);
-        export_response(&definitions, &query, &headers)
+        export_response(&api, &definitions, &query, &headers)
     })
     .await
 }

@@ -9,10 +9,10 @@ use std::path::Path;
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::definitions::{Definitions, ImportProgress, ImportedObject, VhostDefinition};
 use broker_core::metadata::{
-    BYTE_LIMITS, Binding, ExchangeRecord, Limits, Metadata, Parameter, ParameterAuthor,
-    QueueRecord, Vhost,
+    BYTE_LIMITS, Binding, ExchangeRecord, FileDefaults, Limits, Metadata, MetadataChange,
+    Parameter, ParameterAuthor, QueueRecord, Vhost,
 };
-use broker_core::policy::{ApplyTo, Policy, PolicyScope};
+use broker_core::policy::{ApplyTo, Definition, Policy, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use broker_core::refusal::ResourceKind;
 use broker_core::setting_table::{self, Unit};
@@ -72,12 +72,14 @@ struct Exporter {
     warnings: Vec<String>,
 }
 
-/// Writes definitions as a policy file. Objects that name no vhost are put into `vhost`.
+/// Writes definitions and the defaults of their vhosts as a policy file. Objects that name no vhost
+/// are put into `vhost`.
 ///
 /// # Errors
 /// The definitions cannot be imported at all.
 pub fn export_policy_file(
     mut definitions: Definitions,
+    defaults: Vec<FileDefaults>,
     vhost: &VhostName,
 ) -> Result<Export, Refusal> {
     let mut exporter = Exporter {
@@ -96,7 +98,10 @@ pub fn export_policy_file(
     let users = definitions.users.iter().flatten();
     let plain = users.filter(|own| own.password.is_some() && own.password_hash.is_empty());
     let plain = BTreeSet::from_iter(plain.map(|own| &*own.name));
-    let metadata = exporter.import(&definitions)?;
+    let mut metadata = exporter.import(&definitions)?;
+    for FileDefaults { vhost, definition } in defaults {
+        metadata.apply(&MetadataChange::SetVhostDefaults { vhost, definition })?;
+    }
     for (name, _) in metadata.global_parameters() {
         let is_internal = ["internal_", "sluicemq_", Metadata::DEFINITIONS_HASH]
             .iter()
@@ -327,6 +332,7 @@ impl Exporter {
                 "operator_policies",
                 vhost.policies(PolicyScope::Operator).iter().map(policy),
             )
+            .unless_empty("defaults", definition(vhost.defaults()))
             .list("shovels", shovels)
             .list("upstreams", upstreams)
     }
@@ -497,7 +503,11 @@ fn policy(policy: &Policy) -> Fields {
     if policy.priority.to_policy_value() != 0.into() {
         fields = fields.with("priority", policy.priority.to_policy_value());
     }
-    let definition = policy.definition.iter().map(|(key, value)| {
+    fields.with("definition", definition(&policy.definition))
+}
+
+fn definition(definition: &Definition) -> Fields {
+    let with_units = definition.iter().map(|(key, value)| {
         (
             key.clone(),
             with_unit(
@@ -506,7 +516,7 @@ fn policy(policy: &Policy) -> Fields {
             ),
         )
     });
-    fields.with("definition", Fields(definition.collect()))
+    Fields(with_units.collect())
 }
 
 fn limits(limits: &Limits) -> Fields {
