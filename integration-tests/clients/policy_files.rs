@@ -462,3 +462,31 @@ fn an_export_has_the_defaults_of_vhosts() {
         );
     }
 }
+
+#[test]
+fn a_policy_of_a_client_is_drift_while_it_displaces_one_of_the_files() {
+    let fixture = Fixture::start(&limited(100), true);
+    fixture
+        .broker
+        .channel()
+        .declare(&QueueSpec::quorum("other"));
+    let set_priority = |priority: i32| {
+        let policy =
+            json!({"pattern": "^o", "priority": priority, "definition": {"max-length": 5}});
+        fixture
+            .broker
+            .http()
+            .put("/api/policies/%2F/bound", &policy);
+    };
+    set_priority(1);
+    let reason = "queue 'orders' instead of the files' policy 'p'";
+    fixture.expect_problem("files-drift", reason);
+    let (drift, _) = fixture.sluicectl(65, "policy drift p.yaml");
+    assert!(
+        drift.contains("! policy bound") && drift.contains(reason),
+        "{drift}"
+    );
+    set_priority(-1);
+    fixture.sluicectl(0, "policy drift p.yaml");
+    fixture.expect_problem("files-drift", "");
+}

@@ -6,6 +6,7 @@
 //! broker.
 
 mod check;
+mod displaced;
 mod plan;
 mod prune;
 
@@ -81,8 +82,8 @@ impl DesiredState {
         })
     }
 
-    /// Returns a value that changes with the objects that the files name or have created. Unlike a plan,
-    /// it takes no copy of the metadata.
+    /// Returns a value that changes with the objects that the files name or have created, and with those
+    /// on which their policies may be displaced. Unlike a plan, it takes no copy of the metadata.
     pub fn fingerprint(&self, metadata: &Metadata) -> u64 {
         let mut hasher = DefaultHasher::new();
         for object in self
@@ -112,6 +113,11 @@ impl DesiredState {
                     .fields_of(object)
                     .map(|fields| fields.to_string())
                     .hash(&mut hasher),
+            }
+        }
+        for comparison in displaced::comparisons(&self.policies, metadata) {
+            for object in comparison.candidates {
+                (object.name, object.policy).hash(&mut hasher);
             }
         }
         hasher.finish()

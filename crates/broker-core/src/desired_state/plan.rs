@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{DesiredState, entries, prune};
+use super::{DesiredState, displaced, entries, prune};
 use crate::definitions::{
     Definitions, ImportError, ImportNote, ImportProgress, ImportedObject, ParameterDefinition,
     PolicyDefinition, UserDefinition, VhostDefinition,
@@ -117,6 +117,11 @@ impl DesiredState {
                 *author = ParameterAuthor::PolicyFiles;
             }
             planner.add(change)?;
+        }
+        if self.objects.is_some() {
+            planner
+                .kept
+                .extend(displaced::notes(&self.policies, &planner.after));
         }
         Ok(planner.finish(metadata, owner, named))
     }
