@@ -26,6 +26,7 @@ mod messages;
 mod nodes;
 mod object_memory;
 mod peer_query;
+mod prune;
 mod queue;
 mod queue_sample;
 mod queue_scan;

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 
 use auth::{HashedPassword, HashingAlgorithm};
 use broker::{Broker, FILE_REVISIONS_PREFIX};
-use broker_core::Refusal;
-use broker_core::consequences::{self, Loss};
+use broker_core::consequences::{self, Effect, Loss};
 use broker_core::definitions::{ImportError, ImportedObject};
 use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
-use broker_core::metadata::{FileOwner, Metadata, MetadataChange};
+use broker_core::metadata::{FileOwner, Metadata, MetadataChange, QueueId};
+use broker_core::refusal::ResourceKind;
 use broker_core::value_checks;
+use broker_core::{Refusal, UserName};
 use management_api::Consequence;
 
 use crate::cluster::links;
@@ -41,6 +42,8 @@ pub struct PlannedFiles {
     pub consequences: Vec<Consequence>,
     /// The losses that need consent. Files of version 1 need none, unless they replace version 2.
     pub unaccepted: BTreeSet<Loss>,
+    /// The queues and delay stores whose deletion is no loss, because they were empty.
+    empty_queues: Vec<QueueId>,
 }
 
 /// Why policy files cannot be applied.
@@ -81,6 +84,10 @@ impl PlannedFiles {
         let accepted = accepted.unwrap_or_default();
         let losses = found.iter().filter_map(|own| own.loss());
         Ok(Self {
+            empty_queues: found
+                .iter()
+                .filter_map(|own| deleted_empty_queue(own, &before))
+                .collect(),
             unaccepted: losses
                 .filter(|loss| needs_consent && !accepted.contains(loss))
                 .collect(),
@@ -89,6 +96,28 @@ impl PlannedFiles {
             ),
             plan,
         })
+    }
+
+    /// Applies the change, and returns the number of its events. There are none if the plan is
+    /// outdated: other files have been applied, or a queue that it deletes is no longer empty.
+    ///
+    /// # Errors
+    /// The rules refuse the change, or the node has failed.
+    pub async fn apply(
+        &self,
+        broker: &Broker,
+        author: Option<&UserName>,
+    ) -> Result<usize, Refusal> {
+        let outcome = match &self.plan.change {
+            Some(MetadataChange::ApplyFiles(changes)) if !self.empty_queues.is_empty() => {
+                broker
+                    .apply_files_if_empty(changes.clone(), &self.empty_queues, author)
+                    .await?
+            }
+            Some(change) => broker.apply_as(change, author).await?,
+            None => return Ok(0),
+        };
+        Ok(outcome.events.len())
     }
 
     /// Describes the losses that the files do not consent to.
@@ -119,6 +148,17 @@ impl PlannedFiles {
             .chain(policies)
             .chain(self.plan.kept.iter().map(ToString::to_string))
             .collect()
+    }
+}
+
+fn deleted_empty_queue(found: &consequences::Consequence, before: &Metadata) -> Option<QueueId> {
+    if !matches!(found.effect, Effect::Deleted(_)) || found.loss().is_some() {
+        return None;
+    }
+    let vhost = before.vhost(&found.vhost).ok()?;
+    match found.kind {
+        ResourceKind::Queue => Some(vhost.queue(&found.name)?.id),
+        ResourceKind::Exchange => vhost.exchange(&found.name)?.record().delay_store,
     }
 }
 

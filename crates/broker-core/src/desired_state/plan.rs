@@ -288,6 +288,7 @@ impl Planner {
             [MetadataChange::ReplaceFilePolicies { .. }] => self.changes.pop(),
             _ => Some(MetadataChange::ApplyFiles(FileChanges {
                 sequence: before.file_sequence(),
+                deletion_round: None,
                 owner,
                 changes: self.changes,
                 created,

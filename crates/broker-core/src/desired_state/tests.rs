@@ -342,3 +342,28 @@ fn a_limit_below_the_unacknowledged_messages_is_a_loss() {
         assert!(found[0].loss().is_some());
     }
 }
+
+#[test]
+fn a_change_that_prunes_empty_queues_is_void_as_a_whole_after_its_round() {
+    let mut metadata = broker();
+    apply(
+        &mut metadata,
+        &files(json!({"queues": [{"name": "q"}]}), &[]),
+    );
+    let renamed = files(json!({"queues": [{"name": "r"}]}), &[]);
+    let Some(MetadataChange::ApplyFiles(mut changes)) = plan(&metadata, &renamed).change else {
+        panic!("the files change queues");
+    };
+    let ended = metadata.deletion_round();
+    let step = crate::metadata::EpochChange::NextDeletionRound;
+    metadata
+        .apply(&MetadataChange::ChangeEpochs { step })
+        .unwrap();
+    for (round, queue) in [(ended, "q"), (ended + 1, "r")] {
+        changes.deletion_round = Some(round);
+        metadata
+            .apply(&MetadataChange::ApplyFiles(changes.clone()))
+            .unwrap();
+        assert_eq!(queues(&metadata), [queue]);
+    }
+}

@@ -95,6 +95,10 @@ pub struct FileChanges {
     /// The number of such changes that had been applied when this one was planned. If another has come
     /// in between, this one does nothing. So it is applied at most once, and never undoes a later one.
     pub sequence: u64,
+    /// The round in which the queues that it deletes were found empty. In a later one it does nothing;
+    /// see [`Metadata::deletion_round`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion_round: Option<u64>,
     /// Whose files they are.
     pub owner: FileOwner,
     /// The changes, in order.
@@ -262,7 +266,10 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.check_knows_file_changes()?;
-        if wanted.sequence != self.files.sequence {
+        let is_void = wanted
+            .deletion_round
+            .is_some_and(|round| round != self.deletion_round());
+        if is_void || wanted.sequence != self.files.sequence {
             return Ok(());
         }
         let mut after = self.clone();

@@ -112,9 +112,10 @@ impl Replication {
         state.postponed.insert(queue.id, why);
     }
 
-    /// Makes void what an earlier leader of these queues has decided about their expiry.
+    /// Makes void what an earlier leader of these queues has decided about their expiry or pruning.
     pub(super) fn void_earlier_expiries(&self, queues: &[Arc<Queue>]) {
-        if self.has_epochs() && queues.iter().any(|queue| queue.can_expire()) {
+        let may_be_pruned = self.engine.metadata.read().file_sequence() > 0;
+        if self.has_epochs() && queues.iter().any(|own| may_be_pruned || own.can_expire()) {
             drop(self.propose_next_round());
         }
     }

@@ -306,11 +306,7 @@ impl Node {
         if (unused || empty) && deletion.id.is_some() {
             deletion.round = Some(self.engine.metadata.read().deletion_round());
         }
-        let counts = match &self.replication {
-            Some(replication) => replication.prepare_deletion(queue, unused, empty).await?,
-            None if unused || empty => Some(queue.begin_deletion_if(unused, empty)),
-            None => Some(queue.declare_ok_counts()),
-        };
+        let counts = self.prepare_deletion(queue, unused, empty).await?;
         let Some((ready, consumers)) = counts else {
             // The queue is already deleted, and its name may now belong to another queue.
             return Ok(0);
@@ -318,11 +314,31 @@ impl Node {
         (deletion.ready, deletion.consumers) = (ready, consumers);
         let deleted = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
         if deleted.is_err() && (unused || empty) {
-            match &self.replication {
-                Some(replication) => replication.cancel_deletion(queue),
-                None => queue.cancel_deletion(),
-            }
+            self.cancel_deletion(queue);
         }
         deleted.map(|_| ready)
+    }
+
+    /// Returns a queue's ready messages and consumers, or `None` if it is gone. If there are
+    /// conditions and they hold, the queue accepts nothing that would break them.
+    pub(crate) async fn prepare_deletion(
+        &self,
+        queue: &Queue,
+        unused: bool,
+        empty: bool,
+    ) -> Result<Option<(u64, u64)>, Refusal> {
+        match &self.replication {
+            Some(replication) => replication.prepare_deletion(queue, unused, empty).await,
+            None if unused || empty => Ok(Some(queue.begin_deletion_if(unused, empty))),
+            None => Ok(Some(queue.declare_ok_counts())),
+        }
+    }
+
+    /// Reopens a queue whose conditional deletion has not taken place.
+    pub(crate) fn cancel_deletion(&self, queue: &Queue) {
+        match &self.replication {
+            Some(replication) => replication.cancel_deletion(queue),
+            None => queue.cancel_deletion(),
+        }
     }
 }

@@ -99,16 +99,16 @@ async fn apply(
                 losses.join("; ")
             )));
         }
-        if let Some(change) = &files.plan.change {
-            let outcome = api.broker().apply_as(change, caller.broker_user()).await?;
-            if outcome.events.is_empty() {
-                continue;
-            }
+        if files.plan.change.is_some()
+            && files.apply(api.broker(), caller.broker_user()).await? == 0
+        {
+            continue;
         }
         return Ok(Json(render_plan(&files, FileOwner::Client)));
     }
     Err(ApiError::Unavailable(
-        "other policy files are being applied; try again".to_owned(),
+        "other policy files are being applied, or a queue to be pruned is in use; try again"
+            .to_owned(),
     ))
 }
 

@@ -309,17 +309,15 @@ impl Reloader<'_> {
                 let planned = self.plan(state).await;
                 *planning = began.elapsed();
                 let planned = planned?;
-                if let Some(change) = &planned.plan.change {
+                if planned.plan.change.is_some() {
                     if let Some(outcome) = self.obstacle(state, &planned).await? {
                         return Ok(outcome);
                     }
                     let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
                     changes = scope
-                        .run(broker.apply(change))
+                        .run(planned.apply(&broker, None))
                         .await
-                        .map_err(|refusal| refusal.to_string())?
-                        .events
-                        .len();
+                        .map_err(|refusal| refusal.to_string())?;
                     if changes == 0 {
                         continue;
                     }
@@ -340,7 +338,7 @@ impl Reloader<'_> {
             }
             return Ok(Outcome::InEffect);
         }
-        Err("other policy files are being applied; this node tries again".to_owned())
+        Err("other policy files are being applied, or a queue to be pruned is in use; this node tries again".to_owned())
     }
 
     /// Returns why a planned change must not be proposed now.
