@@ -11,6 +11,7 @@ mod idle;
 mod messages;
 mod metadata;
 mod parallel_apply;
+mod prune;
 mod quorum;
 mod streams;
 mod tenants;
