@@ -277,6 +277,15 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         }
     }
 
+    /// Starts to replace another member by `new` once that has caught up. It is one change, so a
+    /// failure leaves the group with its old or its new members. Returns false if this node is not
+    /// the leader, or if a change is in progress.
+    pub fn replace_member(&self, old: NodeId, new: NodeId) -> bool {
+        old != self.replica().node()
+            && self.committed_members().is_some()
+            && self.shared.member_changes.replace_member(old.0, new.0)
+    }
+
     /// Returns whether this node is the leader because the previous one chose it as its successor,
     /// or because its own transfer failed, and has not stepped down since.
     pub fn leads_by_transfer(&self) -> bool {

@@ -30,6 +30,11 @@ pub(super) fn unfinished_change(raft: &Raft) -> Option<BTreeSet<u64>> {
     }
 }
 
+fn learners(raft: &Raft) -> BTreeSet<u64> {
+    let members = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
+    members.membership().learner_ids().collect()
+}
+
 /// Commits the joint consensus that leads to these voters, unless the group is in one. openraft would
 /// skip it for a change of one node. The log of a removed member would then still name it as a voter,
 /// and `survey` would take its old replica for a current one.
@@ -124,6 +129,19 @@ impl MemberChanges {
         }
     }
 
+    /// Starts to replace one member, unless a change is in progress. Returns whether it did.
+    pub(super) fn replace_member(self: &Arc<Self>, old: u64, new: u64) -> bool {
+        if self.in_progress.load(Ordering::Acquire) {
+            return false;
+        }
+        let mut members = self.replica.members();
+        let is_valid = members.insert(new) && members.remove(&old);
+        if is_valid {
+            self.set_members(members);
+        }
+        is_valid
+    }
+
     async fn replace_members(&self, raft: &Raft, members: BTreeSet<u64>) -> Result<(), String> {
         let change = async |change| {
             let changed = raft.change_membership(change, false).await;
@@ -137,6 +155,11 @@ impl MemberChanges {
         }
         for node in members.difference(&self.replica.members()) {
             self.check_change(raft, &members).await?;
+            // An earlier leader may have begun to add another node, which would keep its replica.
+            let abandoned = &learners(raft) - &members;
+            if !abandoned.is_empty() {
+                change(ChangeMembers::RemoveNodes(abandoned)).await?;
+            }
             if !self.catch_up_learner(raft, *node).await? {
                 change(ChangeMembers::RemoveNodes([*node].into())).await?;
                 return Err(format!("node {node} did not catch up with the leader"));
