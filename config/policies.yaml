@@ -108,6 +108,9 @@
 #           # the node of a new classic queue
 #           queue-leader-locator: balanced
 #
+#           # the node tag whose values are the zones
+#           member-placement-tag: az
+#
 #           # accepted so that RabbitMQ's policies import, but without effect
 #           target-group-size: 3
 #           max-in-memory-length: 0

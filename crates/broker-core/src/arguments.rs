@@ -44,6 +44,8 @@ pub const MAX_CONSUMERS: &str = "x-max-consumers";
 const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 pub(crate) const MAX_AGE: &str = "x-max-age";
+/// Release 0.3.0 does not know it, so no queue type refuses it and no redeclaration compares it.
+const PLACEMENT_TAG: &str = "x-member-placement-tag";
 const SEGMENT_BYTES: &str = "x-stream-max-segment-size-bytes";
 const FILTER_BYTES: &str = "x-stream-filter-size-bytes";
 pub(crate) const PRIORITY: &str = "x-priority";
@@ -214,6 +216,7 @@ pub(crate) fn check_queue_arguments(
     let of_others = ARGUMENTS
         .iter()
         .filter(|argument| !matches!(argument.check, Check::Work))
+        .filter(|argument| argument.key != PLACEMENT_TAG)
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
         Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),
@@ -285,6 +288,7 @@ pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'stat
             .filter(move |argument| argument.kinds.contains(&kind))
             .filter(|argument| !matches!(argument.check, Check::Work))
             .map(|argument| argument.key)
+            .filter(|key| *key != PLACEMENT_TAG)
             .filter(move |key| (kind == QueueKind::Quorum && *key == MESSAGE_TTL) == is_late)
     };
     keys(false).chain(keys(true))

@@ -49,6 +49,7 @@ mod snapshot;
 mod user;
 mod vhost;
 mod vhost_lifecycle;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,6 +87,7 @@ pub use size_limits::{
 pub use snapshot::{MetadataSnapshot, UnsortedSnapshot};
 pub use vhost::Vhost;
 pub(crate) use vhost_lifecycle::is_standard_exchange;
+pub use zones::NodeLocation;
 
 pub use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 

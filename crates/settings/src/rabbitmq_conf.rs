@@ -10,6 +10,7 @@ mod environment;
 mod erlang_terms;
 mod files;
 mod listeners;
+mod node_tags;
 mod oauth2;
 mod peers;
 mod report;
@@ -68,6 +69,7 @@ pub(crate) fn read(
     listeners::translate(&mut translation);
     tls::translate(&mut translation);
     peers::translate(&mut translation);
+    node_tags::translate(&mut translation);
     access::translate(&mut translation, &mut report);
     oauth2::translate(&mut translation);
     auth_backends::translate(&mut translation);

@@ -184,6 +184,7 @@ impl Metadata {
             | C::RecoverGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
+            | C::LocateNode { .. }
             | C::UpgradeRules => Ok(()),
         }
     }
@@ -249,6 +250,7 @@ impl Metadata {
             | C::RecoverGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
+            | C::LocateNode { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
         }
     }
@@ -509,6 +511,10 @@ impl Metadata {
                 is_configured,
             } => {
                 self.membership.set_cluster_name(name, *is_configured);
+                Ok(())
+            }
+            C::LocateNode { node, location } => {
+                self.locate_node(*node, location);
                 Ok(())
             }
             C::AssignHome { node } => {

@@ -8,6 +8,7 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
+use super::zones::NodeLocation;
 use super::{ClusterDefaults, EpochChange, Feature, FileChanges, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -252,6 +253,11 @@ pub enum MetadataChange {
     /// Makes a node the home node of all queues. Logged only when a standalone node becomes a
     /// cluster.
     AssignHome { node: NodeId },
+    /// Records where a node runs. Must not be proposed while any node runs release 0.3.0.
+    LocateNode {
+        node: NodeId,
+        location: NodeLocation,
+    },
     /// Records that an operator added a node to a replica group or removed it, so that automatic
     /// membership changes do not undo that.
     SetMember {

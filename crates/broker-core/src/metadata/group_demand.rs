@@ -2,6 +2,7 @@
 //! reconciliation needs that, so it is kept up to date instead of being computed from all queues.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{Metadata, NodeId, QueueId, QueueRecord};
 
@@ -18,7 +19,10 @@ pub struct GroupDemand {
 
 /// The groups that have replicated queues.
 #[derive(Clone, Debug, Default)]
-pub(super) struct QueuesByGroup(BTreeMap<u32, GroupQueues>);
+pub(super) struct QueuesByGroup {
+    groups: BTreeMap<u32, GroupQueues>,
+    counts_by_tag: BTreeMap<Arc<str>, usize>,
+}
 
 #[derive(Clone, Debug, Default)]
 struct GroupQueues {
@@ -27,20 +31,28 @@ struct GroupQueues {
 }
 
 impl QueuesByGroup {
+    /// Returns how many of the queues have each `member-placement-tag`.
+    pub(super) fn counts_by_tag(&self) -> &BTreeMap<Arc<str>, usize> {
+        &self.counts_by_tag
+    }
+
     /// Adds a record, in place of the queue's earlier one if there is any.
     pub(super) fn put(&mut self, record: &QueueRecord, earlier: Option<&QueueRecord>) {
         earlier.inspect(|earlier| self.remove(earlier));
         if record.kind.is_replicated() {
-            let queues = self.0.entry(record.group).or_default();
+            let queues = self.groups.entry(record.group).or_default();
             queues.ids.insert(record.id);
             let size = record.settings.initial_group_size;
             *queues.counts_by_size.entry(size).or_default() += 1;
+            if let Some(tag) = &record.settings.placement_tag {
+                *self.counts_by_tag.entry(tag.clone()).or_default() += 1;
+            }
         }
     }
 
     /// Removes a record as it was last put.
     pub(super) fn remove(&mut self, record: &QueueRecord) {
-        let Some(queues) = self.0.get_mut(&record.group) else {
+        let Some(queues) = self.groups.get_mut(&record.group) else {
             return;
         };
         if queues.ids.remove(&record.id) {
@@ -48,9 +60,15 @@ impl QueuesByGroup {
                 *count -= usize::from(*size == record.settings.initial_group_size);
                 *count > 0
             });
+            if let Some(tag) = &record.settings.placement_tag
+                && let Some(count) = self.counts_by_tag.remove(tag)
+                && count > 1
+            {
+                self.counts_by_tag.insert(tag.clone(), count - 1);
+            }
         }
         if queues.ids.is_empty() {
-            self.0.remove(&record.group);
+            self.groups.remove(&record.group);
         }
     }
 }
@@ -58,7 +76,7 @@ impl QueuesByGroup {
 impl Metadata {
     /// Returns the demand on each group that has a replicated queue, in the order of the groups.
     pub fn group_demands(&self) -> impl Iterator<Item = GroupDemand> {
-        let groups = self.queues_by_group.0.iter();
+        let groups = self.queues_by_group.groups.iter();
         groups.filter_map(|(group, queues)| {
             Some(GroupDemand {
                 group: *group,
@@ -71,8 +89,6 @@ impl Metadata {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use serde_json::json;
 
     use super::*;

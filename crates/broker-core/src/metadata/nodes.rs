@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
+use super::zones::NodeLocation;
 use super::{GroupId, GroupRecovery, Metadata, NodeId, QueueDeleteReason, QueueId};
 use crate::refusal::{Refusal, Result};
 
@@ -40,6 +41,9 @@ pub struct ClusterMembership {
     cluster_name: Option<Box<str>>,
     #[serde(skip_serializing_if = "GroupRecovery::is_unused")]
     pub(super) recovery: GroupRecovery,
+    /// The location that each node last started with, unless that was empty.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) locations: BTreeMap<NodeId, NodeLocation>,
 }
 
 impl ClusterMembership {
@@ -156,6 +160,7 @@ impl Metadata {
     /// Removes a node from the cluster, and deletes the queues that existed only on that node.
     pub(super) fn forget_node(&mut self, node: NodeId, events: &mut Vec<MetadataEvent>) {
         self.membership.joined.remove(&node);
+        self.membership.locations.remove(&node);
         let is_new = self.membership.forgotten.insert(node);
         self.membership.recovery.bar(&self.membership.forgotten);
         if !is_new {

@@ -409,6 +409,23 @@ table! {
         current: Some(|s| s.leader_locator.name().into()),
         ..SETTING
     };
+    MEMBER_PLACEMENT_TAG = Setting {
+        key: "member-placement-tag",
+        section: Section::Placement,
+        description: "The node tag whose values are the zones over which replicas are spread",
+        default: "`cluster.placement_tag`",
+        values: Values::Text,
+        policy: Some(PolicyKey {
+            noun: "member placement tag",
+            is_for_operators: true,
+            skips: &[Classic, Stream],
+            ..POLICY_KEY
+        }),
+        argument: argument("x-member-placement-tag", QUORUM, Check::Lenient),
+        conflict: Conflict::Policy,
+        current: Some(|s| text(s.placement_tag.as_deref())),
+        ..SETTING
+    };
     QUORUM_INITIAL_GROUP_SIZE = Setting {
         key: "quorum-initial-group-size",
         section: Section::Declaration,

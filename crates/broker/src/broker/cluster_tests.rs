@@ -36,6 +36,7 @@ async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
             network: Arc::new(TcpNetwork::new(listener, None)),
             force_new_cluster: false,
             group_size: size,
+            location: Default::default(),
             node_timeout: Duration::from_secs(30),
         });
         Broker::open(options)

@@ -185,6 +185,12 @@ pub(super) fn check(
     {
         return Err(Refusal::UpgradeUnfinished { what: what.into() });
     }
+    if !metadata.has_feature(Feature::CompatibleDeclarations)
+        && sets_policy_key(change, "member-placement-tag")
+    {
+        let what = "the policy key 'member-placement-tag'".into();
+        return Err(Refusal::UpgradeUnfinished { what });
+    }
     if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {
         let what = "the queue type 'stream'".into();
         return Err(Refusal::UpgradeUnfinished { what });
@@ -317,6 +323,18 @@ mod tests {
             outcome.declared_queue().unwrap().settings.max_consumers,
             None
         );
+    }
+
+    #[test]
+    fn a_placement_tag_in_a_policy_is_refused_until_all_nodes_know_it() {
+        let json = br#"{"change": "set_policy", "vhost": "/", "scope": "user", "policy":
+            {"name": "p", "pattern": "", "definition": {"member-placement-tag": "az"}}}"#;
+        let (policy, mut metadata) = (read_change(json).unwrap(), Metadata::default());
+        assert!(check(&metadata, &policy, json).is_err());
+        for upgrade in metadata.due_upgrades() {
+            metadata.apply(&upgrade).unwrap();
+        }
+        assert!(check(&metadata, &policy, json).is_ok());
     }
 
     #[test]

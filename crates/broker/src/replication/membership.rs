@@ -13,3 +13,4 @@ mod reconcile;
 pub(crate) mod replicas;
 mod rule_upgrade;
 mod transfer;
+pub(super) mod zones;

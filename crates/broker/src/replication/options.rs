@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::metadata::NodeLocation;
 use cluster::{Network, Secret};
 
 /// A node of the cluster, which may be this one.
@@ -42,6 +43,8 @@ pub struct ClusterOptions {
     pub force_new_cluster: bool,
     /// The default number of members of a replica group: 3, unless there are fewer nodes.
     pub group_size: usize,
+    /// Where this node runs.
+    pub location: NodeLocation,
     /// How long a node may be silent before the others give up on its clients.
     pub node_timeout: Duration,
 }

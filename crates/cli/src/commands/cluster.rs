@@ -39,7 +39,7 @@ pub(crate) enum Cluster {
     Resize(resize::Resize),
 }
 
-const COLUMNS: [(&str, &str); 10] = [
+const COLUMNS: [(&str, &str); 11] = [
     ("number", "number"),
     ("name", "name"),
     ("address", "address"),
@@ -50,6 +50,7 @@ const COLUMNS: [(&str, &str); 10] = [
     ("leads", "leads"),
     ("version", "sluicemq_version"),
     ("commit", "sluicemq_commit"),
+    ("zone", "zone"),
 ];
 
 impl Cluster {

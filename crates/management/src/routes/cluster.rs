@@ -6,6 +6,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker::admin::{LossConsent, NodeMembershipError};
+use broker_core::metadata::NodeId;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -28,6 +29,7 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Response {
     let metadata = api.broker().metadata_group();
     let groups = group_views::all(&api);
     let here = api.broker().cluster_node();
+    let zones = api.broker().metadata().zones();
     let mut rows = Vec::new();
     for node in api.broker().cluster_nodes() {
         let has = groups
@@ -43,6 +45,7 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Response {
             "number": node.node,
             "name": node.name,
             "address": node.address,
+            "zone": zones.of(NodeId(node.node)),
             "running": node.is_up,
             "here": here == Some(node.node),
             "member": is_member,

@@ -98,6 +98,7 @@ fn render_overview(
     let (object_totals, counts) = totals(caller, api);
     // Release the metadata lock before the calls below take it again. A nested read could deadlock.
     let default_queue_kind = api.broker().metadata().defaults().queue_kind;
+    let tags = options.node_tags.iter();
     Overview {
         management_version: options.rabbitmq_version.clone(),
         rates_mode: "basic".into(),
@@ -112,7 +113,7 @@ fn render_overview(
         rabbitmq_version: options.rabbitmq_version.clone(),
         cluster_name: api.cluster_name(),
         cluster_tags: cluster_tags(api),
-        node_tags: Map::new(),
+        node_tags: Map::from_iter(tags.map(|(name, value)| (name.clone(), json!(value)))),
         erlang_version: RUNTIME_VERSION.into(),
         erlang_full_version: RUNTIME_FULL_VERSION.into(),
         crypto_lib_version: CRYPTO_LIB_VERSION.into(),

@@ -13,9 +13,10 @@ import { live, moveOn, state, tell } from '../parts.js';
 import { may } from '../session.js';
 import { columns, number, table } from '../table.js';
 
-/** @param {[BrokerNode[], {name: string}[]]} responses */
+/** @param {[BrokerNode[], {name: string, zone?: string | null}[]]} responses */
 function memberTable([nodes, members]) {
-  const ofCluster = [{ title: 'Address', field: 'member.address' }, number('Leads', 'member.leads'), number('Groups', 'member.groups')];
+  const ofCluster = [{ title: 'Address', field: 'member.address' }, number('Leads', 'member.leads'), number('Groups', 'member.groups'),
+    ...(members.some(({ zone }) => zone) ? [{ title: 'Zone', field: 'member.zone' }] : [])];
   return table('Members', [...NODE_COLUMNS, number('Uptime', 'uptime', duration), ...(members.length > 0 ? ofCluster : [])],
     nodes.map((node) => ({ ...node, member: members.find(({ name }) => name === node.name) })));
 }

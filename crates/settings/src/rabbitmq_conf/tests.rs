@@ -494,3 +494,19 @@ fn rabbitmqs_variables_are_applied() {
     let bound = conf("").variable("RABBITMQ_NODE_IP_ADDRESS", "::1");
     assert_eq!(bound.changed(), "listeners.amqp = [::1]:5672");
 }
+
+#[test]
+fn node_tags_and_the_placement_tag_are_applied_within_their_limits() {
+    let text = "node_tags.az = east\nnode_tags.rack = 7\nquorum_queue.member_placement_tag = az";
+    let settings = conf(text).loaded().settings;
+    assert_eq!(settings.node.tags["az"], "east");
+    assert_eq!(settings.node.tags["rack"], "7");
+    assert_eq!(settings.cluster.placement_tag, "az");
+    let long = "x".repeat(256);
+    for setup in [
+        conf(&format!("node_tags.az = {long}")),
+        conf(text).set(&format!("node.zone={long}")),
+    ] {
+        assert!(setup.error().contains("255 bytes"), "{}", setup.error());
+    }
+}

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use broker_core::metadata::{GroupId, MetadataChange};
+use broker_core::placement::Zones;
 use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
@@ -313,6 +314,7 @@ impl Replication {
                 nodes.len(),
                 |node| self.links.is_up(node),
                 |_| 0,
+                &Zones::default(),
             ) {
                 self.start_member_change("metadata", &**metadata, change);
             }

@@ -1,20 +1,24 @@
 //! Adds and removes the members of a replica group, one at a time, until it has its target size.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use broker_core::metadata::GroupId;
+use broker_core::placement::Zones;
 use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
 
 use super::group_size::reserved_groups;
 use crate::replication::Replication;
 
 /// Returns the next membership change for a group. Members that have left the cluster are removed
-/// first. Then the eligible node with the lowest load is added, if the group is smaller than
-/// `size`.
+/// first. Then the placement rule adds an eligible node, if the group is smaller than `size`.
 pub(super) fn next_change(
     status: &GroupStatus,
     nodes: &[NodeId],
     size: usize,
     may_join: impl Fn(NodeId) -> bool,
     load: impl Fn(NodeId) -> usize,
+    zones: &Zones,
 ) -> Option<MemberChange> {
     let gone = status.members.iter().find(|node| !nodes.contains(node));
     if let Some(gone) = gone.filter(|_| status.members.len() > 1) {
@@ -23,10 +27,10 @@ pub(super) fn next_change(
     if status.members.len() >= size.min(nodes.len()) {
         return None;
     }
-    let others = nodes.iter().copied();
-    others
-        .filter(|node| !status.members.contains(node) && may_join(*node))
-        .min_by_key(|node| (load(*node), node.0))
+    let members = BTreeSet::from_iter(status.members.iter().copied());
+    let eligible = nodes.iter().copied().filter(|node| may_join(*node));
+    zones
+        .next_member(&members, eligible, load)
         .map(MemberChange::Add)
 }
 
@@ -45,7 +49,8 @@ impl Replication {
                 .filter(|group| group.status().members.contains(&other))
                 .count()
         };
-        next_change(&status, &self.nodes.ids(), size, may_join, load).or_else(|| {
+        let zones = self.engine.metadata.read().zones();
+        next_change(&status, &self.nodes.ids(), size, may_join, load, &zones).or_else(|| {
             let is_spare = reserved_groups(self.used_group_count()).contains(&number.index()?);
             let has_surplus = size < self.effective_group_size(None) && status.members.len() > size;
             let home = demand
@@ -55,6 +60,7 @@ impl Replication {
                 (
                     *member == self.me() || self.can_lead(*member),
                     *member == home,
+                    Reverse(zones.peers(*member, &status.members)),
                     Some(*member) == status.leader,
                 )
             };
@@ -121,7 +127,22 @@ mod tests {
         let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
         // Node 5 is down, and node 2 has a higher load than the others.
         let load = |node: NodeId| usize::from(node.0 == 2);
-        next_change(&led(members), &nodes, size, |node| node.0 != 5, load)
+        let zones = Zones::from_iter([6, 7].map(|node| (NodeId(node), Box::<str>::from("a"))));
+        next_change(
+            &led(members),
+            &nodes,
+            size,
+            |node| node.0 != 5,
+            load,
+            &zones,
+        )
+    }
+
+    #[test]
+    fn another_zone_counts_for_more_than_a_lower_load() {
+        let added = |node| Some(MemberChange::Add(NodeId(node)));
+        assert_eq!(change(&[1, 6], &[1, 2, 6, 7], 3), added(2));
+        assert_eq!(change(&[1, 6], &[1, 5, 6, 7], 3), added(7));
     }
 
     #[test]

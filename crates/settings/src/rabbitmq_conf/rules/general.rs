@@ -179,6 +179,14 @@ pub(super) const RULES: Table = &[
         Rule::Value("cluster.target_size", values::plain),
     ),
     (
+        "node_tags.*",
+        Rule::Combined("node.tags", "one tag per key"),
+    ),
+    (
+        "quorum_queue.member_placement_tag",
+        Rule::Value("cluster.placement_tag", values::plain),
+    ),
+    (
         "default_queue_type",
         Rule::Value("node.default_queue_type", values::queue_type),
     ),

@@ -89,7 +89,7 @@ pub(super) const RULES: Table = &[
         Rule::Unsupported("", "messages get no timestamp or routing node header"),
     ),
     (
-        "runtime_parameters.limits.* cluster_tags.* node_tags.* product.name \
+        "runtime_parameters.limits.* cluster_tags.* product.name \
          product.version motd_file",
         Rule::Unsupported("", "the broker has no such setting"),
     ),
