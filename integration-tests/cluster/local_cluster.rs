@@ -50,6 +50,22 @@ impl TestCluster {
         TestCluster::of(addresses, &members, None, Machines::default(), settings)
     }
 
+    /// Starts nodes that each have one setting of their own.
+    pub(crate) fn with_own_setting(nodes: u64, setting: fn(u64) -> String) -> TestCluster {
+        let mut cluster = TestCluster::of_nodes(0, &[]);
+        cluster.addresses = free_addresses(nodes);
+        let members = &cluster.members(1..=nodes);
+        cluster.nodes = thread::scope(|scope| {
+            let starting = (1..=nodes).map(|number| {
+                let (address, own) = (cluster.address(number), setting(number));
+                scope.spawn(move || start_node(number, address, members, None, &[own.as_str()]))
+            });
+            let started = Vec::from_iter(starting).into_iter().map(|node| node.join());
+            Vec::from_iter(started.map(|node| node.expect("The node must start.")))
+        });
+        cluster
+    }
+
     /// Starts nodes that reach each other through one proxy in front of each node.
     pub(crate) fn behind_proxies() -> (TestCluster, Vec<DelayProxy>) {
         TestCluster::behind_proxies_with(&[])

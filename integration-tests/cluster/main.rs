@@ -74,6 +74,7 @@ mod versions;
 mod vhost_defaults;
 mod via_follower;
 mod work_queues;
+mod zones;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

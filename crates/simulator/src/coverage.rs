@@ -66,7 +66,7 @@ const REASONS: &[RemovalReason] = &[
     RemovalReason::DiscardedByOperator,
 ];
 
-const NODE_COUNTS: [usize; 3] = [1, 3, 5];
+const NODE_COUNTS: [usize; 4] = [1, 3, 5, 6];
 const GROUP_SIZES: [usize; 4] = [1, 2, 3, 5];
 
 static LOGGED: Shared<BTreeSet<&str>> = Shared::new(BTreeSet::new());

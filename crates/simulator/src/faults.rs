@@ -63,6 +63,12 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
     match *fault {
         Fault::Kill(machine) | Fault::Replace(machine) => cluster.machine(machine).kill(),
         Fault::PowerLoss(machine) => cluster.machine(machine).lose_power(),
+        Fault::LoseZone(zone) => {
+            for machine in machines_in(cluster, zone) {
+                cluster.machine(machine).outages += 1;
+                cluster.machine(machine).lose_power();
+            }
+        }
         Fault::Stop(machine) | Fault::MoreGroups(machine) => {
             let node = cluster.machine(machine);
             history::record(Event::HandsOver(node.number));
@@ -160,6 +166,11 @@ pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
             cluster.machine(machine).kill();
         }
         Fault::Pause(machine) => cluster.machine(machine).set_paused(false),
+        Fault::LoseZone(zone) => {
+            for machine in machines_in(cluster, zone) {
+                cluster.machine(machine).outages -= 1;
+            }
+        }
         Fault::FullDisk(machine) => cluster.machine(machine).disk.set_full(false),
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, false),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(false),
@@ -228,6 +239,11 @@ fn links(cluster: &Cluster, shape: &Shape) -> Vec<(u64, u64)> {
         .collect()
 }
 
+fn machines_in(cluster: &Cluster, zone: u64) -> Vec<Machine> {
+    let is_in_zone = |own: &Machine| cluster.plan.zone_of(cluster.number_of(*own)) == Some(zone);
+    (0..cluster.nodes.len()).filter(is_in_zone).collect()
+}
+
 /// Returns the machine whose process the fault ends.
 fn machine_taken_down(fault: &Fault) -> Option<Machine> {
     match *fault {
@@ -266,6 +282,7 @@ pub(crate) fn disturbed(cluster: &Cluster, fault: &Fault) -> Vec<u64> {
         | Fault::SlowDisk(machine, _)
         | Fault::FullDisk(machine)
         | Fault::FewerGroups(machine) => vec![*machine],
+        Fault::LoseZone(zone) => machines_in(cluster, *zone),
         _ => Vec::from_iter(machine_taken_down(fault)),
     };
     Vec::from_iter(machines.into_iter().map(|own| cluster.number_of(own)))
@@ -293,6 +310,7 @@ fn describe(cluster: &Cluster, fault: &Fault) -> String {
     match *fault {
         Fault::Kill(machine) => format!("{} is killed", node(machine)),
         Fault::PowerLoss(machine) => format!("{} loses power", node(machine)),
+        Fault::LoseZone(zone) => format!("zone {zone} loses power"),
         Fault::Stop(machine) => format!("{} is stopped", node(machine)),
         Fault::Pause(machine) => format!("{} is paused", node(machine)),
         Fault::SlowDisk(machine, delay) => format!("syncs of {} take {delay:?}", node(machine)),

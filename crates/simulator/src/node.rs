@@ -175,6 +175,10 @@ impl Node {
             network: self.network.interface(self.number),
             force_new_cluster: false,
             group_size: self.plan.group_size,
+            location: broker_core::metadata::NodeLocation {
+                zone: self.plan.zone_of(self.number).map(|zone| zone.to_string()),
+                ..Default::default()
+            },
             node_timeout: NODE_TIMEOUT,
         });
         options

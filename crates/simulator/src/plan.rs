@@ -10,6 +10,7 @@ pub(crate) mod operations;
 mod pipelines;
 mod scenarios;
 mod work_queues;
+mod zones;
 
 pub(crate) use self::episodes::LINK_DELAY_MS_MAX;
 use std::collections::BTreeSet;
@@ -228,6 +229,7 @@ impl Plan {
                 .extend(chosen.filter(|queue| !(may_lose_data && queue.is_classic())));
             plan.queues.extend(choices.subset(&KEYED_QUEUES, 0.04));
         }
+        zones::apply(&mut plan, choices);
         let mut queues = plan.queues.iter();
         if queues.any(|queue| queue.may_have_unleased_dead_letters())
             && !plan.queues.contains(&Queue::DefaultDeadLetters)

@@ -67,6 +67,12 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
                     "node {node} sees {group:?}, and node {other} {first:?}"
                 )));
             }
+            let members = group.members.iter();
+            let zones = Vec::from_iter(members.filter_map(|own| cluster.plan.zone_of(*own)));
+            let count = |zone: u64| zones.iter().filter(|own| **own == zone).count();
+            if let Some(zone) = zones.iter().find(|zone| count(**zone) * 2 >= size) {
+                return Err(not_live(format!("{group:?} depends on zone {zone}")));
+            }
             if group.members.len() != size {
                 return Err((Check::GroupSize, format!("node {node} sees {group:?}")));
             }

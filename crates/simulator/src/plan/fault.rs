@@ -17,6 +17,8 @@ pub(crate) enum Fault {
     Kill(Machine),
     /// Unsynced writes are lost, and the peers hear nothing.
     PowerLoss(Machine),
+    /// All nodes of this zone lose power at once.
+    LoseZone(u64),
     /// `SIGTERM`.
     Stop(Machine),
     /// `SIGSTOP`.

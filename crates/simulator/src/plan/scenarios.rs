@@ -60,6 +60,8 @@ pub(crate) enum Scenario {
     LatePurge,
     /// The segments of a running member are damaged before it delivers a backlog or sends a snapshot.
     DamagedSegments,
+    /// Five or six nodes in three zones lose each zone in turn.
+    ZoneLoss,
     /// Publishers offer more than the disks of all nodes take.
     Overload,
 }
@@ -253,6 +255,7 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
         }
         Scenario::Overload
         | Scenario::LossWhileGrowing
+        | Scenario::ZoneLoss
         | Scenario::DamagedBatch
         | Scenario::UnreachableLeader => {
             return None;
@@ -357,6 +360,7 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
         Scenario::LossWhileGrowing => faults = add_group_everywhere(choices, 5),
         Scenario::BlockedBuffer
         | Scenario::Migration
+        | Scenario::ZoneLoss
         | Scenario::ShovelledExchange
         | Scenario::ForeignStream => return None,
     }
