@@ -42,6 +42,7 @@ pub(crate) mod queue_reports;
 mod queues;
 mod quorum;
 mod reload;
+mod resize;
 pub(crate) mod scrub;
 mod setting_hints;
 mod shovels;
@@ -86,6 +87,7 @@ fn all() -> RouteTable {
         .merge(queues::paths())
         .merge(cluster::paths())
         .merge(groups::paths())
+        .merge(resize::paths())
         .merge(quorum::paths())
         .merge(streams::paths())
         .merge(messages::paths())

@@ -33,6 +33,7 @@ mod revisions;
 mod shell_support;
 mod signals;
 mod systemd;
+mod target_nodes;
 mod user_directory;
 mod vhost_defaults;
 mod wiring;

@@ -7,6 +7,7 @@ mod announcements;
 mod contents;
 mod finale;
 mod health;
+mod resize;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +73,9 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         }
         status = wait_for(cluster, health)?;
         history::record(Event::Recovered);
+    }
+    if plan.finale == Finale::Resize {
+        resize::shrink_and_grow(cluster)?;
     }
     stop_writers(cluster)?;
     if let Some(pipeline) = &plan.pipeline {

@@ -7,7 +7,7 @@ use broker_core::time::Stopwatch;
 use cluster::{Links, NodeId};
 
 use super::Replication;
-use super::gossip::shared_settings::SettingValues;
+use super::gossip::shared_settings::{STATED_NODES, SettingValues};
 use super::gossip::{Host, Sender};
 use super::membership::group_count::GroupReport;
 use super::protocol::Wire;
@@ -62,7 +62,16 @@ impl Replication {
 
     /// Replaces this node's shared settings, and sends them to the other nodes.
     pub(crate) fn set_shared_settings(&self, values: SettingValues) {
-        self.gossip.shared_settings.set(self, &values);
+        self.gossip.shared_settings.update(self, |own| {
+            own.retain(|key, _| key == STATED_NODES);
+            own.extend(values);
+        });
+    }
+
+    pub(crate) fn set_stated_nodes(&self, text: String) {
+        self.gossip.shared_settings.update(self, |own| {
+            own.insert(STATED_NODES.to_owned(), text);
+        });
     }
 
     /// Sends the stream reports that are due. Called once a second.

@@ -101,6 +101,8 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/cluster/groups/{group}/members", "PUT", Administrator, NoVhost),
 ("/cluster/nodes", "GET", Monitoring, NoVhost),
     ("/cluster/nodes/{node}", "PUT DELETE", Administrator, NoVhost),
+    ("/cluster/resize", "GET", Monitoring, NoVhost),
+    ("/cluster/resize", "PUT", Administrator, NoVhost),
     ("/config/effective", "GET", Administrator, NoVhost),
     ("/connections", "GET", Management, NoVhost),
     ("/connections/username/{user}", "GET DELETE", Management, NoVhost),

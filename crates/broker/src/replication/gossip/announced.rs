@@ -48,6 +48,14 @@ impl<T: Clone + Default + PartialEq> Announced<T> {
         self.replace(sender, &mut own, &read());
     }
 
+    /// Like `set`, for a value whose parts have different sources.
+    pub(in crate::replication) fn update(&self, sender: &dyn Sender, change: impl FnOnce(&mut T)) {
+        let mut own = self.own.lock();
+        let mut value = own.clone();
+        change(&mut value);
+        self.replace(sender, &mut own, &value);
+    }
+
     fn replace(&self, sender: &dyn Sender, own: &mut T, value: &T) {
         if *own != *value {
             own.clone_from(value);

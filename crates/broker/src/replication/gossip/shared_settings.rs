@@ -11,6 +11,9 @@ use super::Gossip;
 /// The values of settings, by key.
 pub type SettingValues = BTreeMap<String, String>;
 
+/// The key whose value is the list in a node's file of target nodes, or the reason why it has none.
+pub(in crate::replication) const STATED_NODES: &str = "cluster.target_nodes_file";
+
 /// A shared setting that has another value on this node than on others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingDifference {
@@ -57,6 +60,15 @@ fn differences(
 }
 
 impl Gossip {
+    /// Returns a node's value of [`STATED_NODES`]. `me` is this node.
+    pub(crate) fn stated_nodes(&self, node: NodeId, me: NodeId) -> Option<String> {
+        if node == me {
+            return self.shared_settings.own().remove(STATED_NODES);
+        }
+        let peers = self.shared_settings.peers();
+        peers.get(&node)?.get(STATED_NODES).cloned()
+    }
+
     /// Returns the shared settings in which this node deviates from the reachable nodes.
     pub(crate) fn setting_differences(&self) -> Vec<SettingDifference> {
         let own = self.shared_settings.own();

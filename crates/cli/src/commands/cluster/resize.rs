@@ -1,25 +1,26 @@
 //! `sluicectl cluster resize`: changes the number of nodes without a loss of messages or of a
 //! majority.
 //!
-//! Both steps work from the cluster's current state, so either can be repeated.
+//! The cluster moves the replicas by itself. These steps set its target and wait, so any of them can
+//! be interrupted and repeated.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use management_api::{ReplicaGroup, api_path};
+use management_api::api_path;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::placement::{Placement, spread};
 use super::{forget, join, split_node};
 use crate::command_context::CommandContext;
-use crate::failure::{EX_DATAERR, EX_TEMPFAIL, EX_UNAVAILABLE, Failure, Result};
+use crate::failure::{EX_DATAERR, EX_TEMPFAIL, EX_UNAVAILABLE, Failure, Result, optional};
 use crate::untyped::{elements, string};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(3_600);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const QUEUES_NAMED_MAX: usize = 20;
+const RESIZE_PATH: &str = "/api/cluster/resize";
 
 /// Add or remove nodes, and spread the replicas over those that remain.
 ///
@@ -37,6 +38,36 @@ pub(crate) enum Resize {
         /// The same list as for `prepare`.
         nodes: String,
     },
+    /// Fail if the nodes that would leave cannot hand over all their queues. Changes nothing.
+    Check {
+        /// The same list as for `prepare`.
+        nodes: String,
+    },
+    /// If this node is to leave, wait until the cluster no longer needs it.
+    AwaitHandover {
+        /// How long a changed cluster.target_nodes_file may take to reach the first node.
+        #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+        notice: u32,
+    },
+}
+
+#[derive(Deserialize)]
+struct Status {
+    supported: bool,
+    target: Vec<u64>,
+    spreading: bool,
+    leaving: bool,
+    handed_over: bool,
+    obstacle: Option<String>,
+}
+
+impl Status {
+    fn unfinished(self) -> Failure {
+        not_yet(
+            self.obstacle
+                .unwrap_or_else(|| "the resize is in progress".to_owned()),
+        )
+    }
 }
 
 #[derive(Deserialize)]
@@ -56,15 +87,22 @@ struct Resizing<'a> {
 
 impl Resize {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        let (Self::Prepare { nodes } | Self::Finish { nodes }) = self;
+        let wanted: BTreeMap<u64, &str> = match self {
+            Self::Prepare { nodes } | Self::Finish { nodes } | Self::Check { nodes } => {
+                nodes.split(',').map(parse_node).collect::<Result<_>>()?
+            }
+            Self::AwaitHandover { .. } => BTreeMap::new(),
+        };
         let resizing = Resizing {
             context,
-            wanted: nodes.split(',').map(parse_node).collect::<Result<_>>()?,
+            wanted,
             deadline: Instant::now() + context.timeout_or(TIMEOUT_DEFAULT),
         };
         match self {
             Self::Prepare { .. } => resizing.prepare(),
             Self::Finish { .. } => resizing.finish(),
+            Self::Check { .. } => resizing.check(),
+            Self::AwaitHandover { notice } => resizing.await_handover(*notice),
         }
     }
 }
@@ -110,11 +148,12 @@ impl Resizing<'_> {
         self.check_classic_queues(&leaving)?;
         for number in leaving.iter().map(|node| node.number) {
             self.retry(|| {
-                // An earlier attempt may have succeeded without a response.
-                if self.nodes()?.1.iter().all(|node| node.number != number) {
+                let forgotten = forget(self.context, &number.to_string(), false);
+                // An earlier attempt, or the cluster itself, may have removed it.
+                if forgotten.is_err() && self.nodes()?.1.iter().all(|node| node.number != number) {
                     return Ok(());
                 }
-                forget(self.context, &number.to_string(), false)
+                forgotten
             })?;
             self.context
                 .print_status(format!("node {number}: removed from the cluster"));
@@ -123,6 +162,33 @@ impl Resizing<'_> {
         self.context
             .print_status(format!("the cluster has {} nodes", self.wanted.len()));
         Ok(())
+    }
+
+    fn check(&self) -> Result<()> {
+        let (_, leaving) = self.retry(|| self.nodes())?;
+        if !self.retry(|| self.status())?.supported {
+            return Err(earlier_release());
+        }
+        self.check_classic_queues(&leaving)
+    }
+
+    fn await_handover(&self, notice_s: u32) -> Result<()> {
+        let noticed_at = Instant::now() + Duration::from_secs(notice_s.into());
+        // A node that does not serve can hand over nothing, so this request is not repeated.
+        self.status()?;
+        self.retry(|| match self.status()? {
+            status if status.handed_over => Ok(()),
+            status if status.leaving => Err(status.unfinished()),
+            _ if Instant::now() < noticed_at => Err(not_yet(
+                "a shorter list of nodes may still arrive".to_owned(),
+            )),
+            _ => Ok(()),
+        })
+    }
+
+    fn status(&self) -> Result<Status> {
+        let status: Option<Status> = optional(self.context.client()?.get_as(RESIZE_PATH))?;
+        status.ok_or_else(earlier_release)
     }
 
     /// Returns the cluster's nodes that stay, and those that leave.
@@ -175,64 +241,40 @@ impl Resizing<'_> {
             .next_step("move their messages with sluicectl move, and delete them"))
     }
 
-    /// Waits until the wanted nodes run, and spreads the replicas over them.
+    /// Waits until the wanted nodes run, and has the cluster spread the replicas over them.
     fn move_replicas(&self) -> Result<()> {
-        let (staying, current) = self.retry(|| Ok((self.wanted_nodes()?, self.placement()?)))?;
-        let names = staying.into_iter().map(|node| node.name).collect();
-        for (group, members) in spread(&current, &names) {
-            if current.get(&group) == Some(&members) {
-                continue;
+        let entries = self
+            .wanted
+            .iter()
+            .map(|(number, at)| format!("{number}@{at}"));
+        let nodes = Vec::from_iter(entries).join(",");
+        self.retry(|| {
+            self.require_wanted_nodes()?;
+            self.status()?;
+            Ok(self
+                .context
+                .client()?
+                .put(RESIZE_PATH, &json!({"nodes": nodes}))?)
+        })?;
+        self.retry(|| match self.status()? {
+            status if !status.target.iter().eq(self.wanted.keys()) => {
+                Err(refusal("another resize has replaced this one")
+                    .next_step("sluicectl cluster nodes"))
             }
-            let path = api_path(["cluster", "groups", &group.to_string(), "members"]);
-            self.retry(|| {
-                self.wanted_nodes()?;
-                // The broker answers 400 while a new member still catches up.
-                let moved = self
-                    .context
-                    .client()?
-                    .put(&path, &json!({"nodes": members}));
-                moved.map_err(|error| match Failure::from(error) {
-                    failure if failure.is_refusal => not_yet(failure.summary()),
-                    failure => failure,
-                })
-            })?;
-            self.context
-                .print_status(format!("replica group {group}: moved"));
-        }
-        Ok(())
+            status if status.spreading => Err(status.unfinished()),
+            _ => Ok(()),
+        })
     }
 
-    /// Returns the wanted nodes if all of them are running members.
-    fn wanted_nodes(&self) -> Result<Vec<Node>> {
+    /// Fails unless all wanted nodes are running members.
+    fn require_wanted_nodes(&self) -> Result<()> {
         let (mut staying, _) = self.nodes()?;
         staying.retain(|node| node.running && node.member);
         let is_absent = |number: &&u64| staying.iter().all(|node| node.number != **number);
         match self.wanted.keys().find(is_absent) {
             Some(number) => Err(not_yet(format!("node {number} is not a running member"))),
-            None => Ok(staying),
+            None => Ok(()),
         }
-    }
-
-    fn placement(&self) -> Result<Placement> {
-        let groups: Vec<ReplicaGroup> = self.context.client()?.get_as("/api/cluster/groups")?;
-        // Every node is a member of group 0, which holds the metadata.
-        let groups = groups.into_iter().filter(|group| group.group != 0);
-        groups
-            .map(|group| match group.leader {
-                Some(_) => Ok((
-                    group.group,
-                    group
-                        .members
-                        .into_iter()
-                        .map(|member| member.node)
-                        .collect(),
-                )),
-                None => Err(not_yet(format!(
-                    "replica group {} has no leader",
-                    group.group
-                ))),
-            })
-            .collect()
     }
 
     fn run_action(&self, nodes: &[Node], action: &str) -> Result<()> {
@@ -272,6 +314,11 @@ impl Resizing<'_> {
 fn not_yet(what: String) -> Failure {
     Failure::new(EX_TEMPFAIL, what)
         .next_step("check sluicectl cluster nodes, and repeat the command")
+}
+
+fn earlier_release() -> Failure {
+    refusal("a node runs an earlier release")
+        .next_step("finish the upgrade first, or use the sluicectl of that release")
 }
 
 fn refusal(why: impl Into<String>) -> Failure {

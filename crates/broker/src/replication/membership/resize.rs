@@ -1,0 +1,253 @@
+//! Takes the cluster to its target nodes, one replica at a time.
+//!
+//! The metadata's leader chooses each step and logs it (`broker_core::metadata::Resize`). The leader
+//! of the moving group changes the members, because only it knows them for certain. Neither keeps
+//! any state, so their successors continue after a failure.
+//!
+//! A wrong or outdated target costs only copying: a replica is removed after its replacement has
+//! caught up, and a node is forgotten only when it has stopped and holds nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Weak;
+use std::time::Duration;
+
+use broker_core::metadata::{GroupId, MetadataChange, Resize, ResizePhase, ResizeStep};
+use broker_core::placement::{Placement, next_group, spread};
+use broker_core::target_nodes::{Statements, TargetNodes, agreed};
+use cluster::{MemberChange, NodeId, ReplicaGroup};
+use futures::future::join_all;
+
+use crate::replication::Replication;
+
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const SPREADING_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs this node's part of every resize, until the node is dropped.
+pub(in crate::replication) async fn run_resize_task(weak: Weak<Replication>) {
+    while let Some(replication) = weak.upgrade() {
+        let mut interval = IDLE_INTERVAL;
+        if replication.has_epochs()
+            && !replication.context().is_starting()
+            && replication.metadata_lease.is_up_to_date()
+        {
+            let view = ResizeView::of(&replication);
+            view.move_replica();
+            if view.coordinate().await || view.resize.is_spreading() {
+                interval = SPREADING_INTERVAL;
+            }
+        }
+        drop(replication);
+        tokio::time::sleep(interval).await;
+    }
+}
+
+/// The state of the resize and of the nodes at one moment.
+pub(crate) struct ResizeView<'a> {
+    pub(crate) replication: &'a Replication,
+    pub(crate) resize: Resize,
+    pub(crate) staying: BTreeSet<NodeId>,
+    pub(crate) leaving: BTreeSet<NodeId>,
+    /// The members of the metadata group.
+    pub(crate) voters: BTreeSet<NodeId>,
+    pub(crate) statements: Statements,
+}
+
+impl<'a> ResizeView<'a> {
+    pub(crate) fn of(replication: &'a Replication) -> Self {
+        let resize = replication
+            .engine
+            .metadata
+            .read()
+            .membership()
+            .resize()
+            .clone();
+        let nodes = replication.nodes.ids();
+        let mut statements = Statements::new();
+        for node in nodes
+            .iter()
+            .filter(|node| !replication.is_unreachable(**node))
+        {
+            let text = replication.gossip.stated_nodes(*node, replication.me());
+            statements.insert(*node, text.and_then(|text| text.parse().ok()));
+        }
+        let (leaving, staying) = nodes.into_iter().partition(|node| resize.is_leaving(*node));
+        let voters = replication
+            .metadata_group()
+            .map(|group| group.status().members);
+        Self {
+            replication,
+            resize,
+            staying,
+            leaving,
+            voters: voters.into_iter().flatten().collect(),
+            statements,
+        }
+    }
+
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        !self.replication.is_unreachable(node)
+    }
+
+    /// Returns a node that stays and cannot take replicas now.
+    pub(crate) fn absent_node(&self) -> Option<NodeId> {
+        let mut staying = self.staying.iter().copied();
+        staying.find(|node| !self.is_up(*node) || !self.voters.contains(node))
+    }
+
+    /// Returns whether the cluster has given up on a node. A short break of its link is not enough.
+    fn has_stopped(&self, node: NodeId) -> bool {
+        !self.is_up(node) && self.replication.epoch_of(node).has_ended
+    }
+
+    /// Starts the next change of the moving group, if this node leads it.
+    fn move_replica(&self) {
+        let me = self.replication.me();
+        if let ResizePhase::Moving { group, members } = &self.resize.phase
+            && members.is_subset(&self.staying)
+            && let Some(group) = self.replication.group(*group)
+            && let Some(current) = group.committed_members()
+            && let Some(change) = next_change(&current, members, me, |node| self.is_up(node))
+        {
+            if change == MemberChange::Remove(me) {
+                self.replication.start_transfer(&**group);
+            } else if let Err(error) = group.change_members(change) {
+                tracing::debug!(%error, "failed to move a replica; retrying");
+            }
+        }
+    }
+
+    /// Logs the next step, if this node leads the metadata. Returns whether it did.
+    async fn coordinate(&self) -> bool {
+        let metadata = self.replication.metadata_group();
+        if metadata.is_none_or(|group| !group.is_leading()) {
+            return false;
+        }
+        let Some(step) = self.next_step().await else {
+            return false;
+        };
+        tracing::info!(?step, "resizing the cluster");
+        let revision = self.resize.revision;
+        let change = MetadataChange::Resize { revision, step };
+        let applied = self.replication.apply(&change).await;
+        if let Err(refusal) = &applied {
+            tracing::warn!(%refusal, "failed to record a step of the resize; retrying");
+        }
+        applied.is_ok()
+    }
+
+    async fn next_step(&self) -> Option<ResizeStep> {
+        let stated = agreed(&self.statements, &self.voters);
+        if let Some(target) = stated.filter(|own| self.must_begin(own)).cloned() {
+            return Some(ResizeStep::Begin {
+                target,
+                is_stated: true,
+            });
+        }
+        let phase = self.next_phase().await?;
+        if phase != self.resize.phase {
+            return Some(ResizeStep::Enter { phase });
+        }
+        // An operator who has set the target also removes the nodes, which may only be restarting.
+        if stated != self.resize.target.as_ref() {
+            return None;
+        }
+        let may_retire = |node| self.replication.engine.metadata.read().may_retire(node);
+        let mut leaving = self.leaving.iter().copied();
+        let node = leaving.find(|node| self.has_stopped(*node) && may_retire(*node))?;
+        Some(ResizeStep::Retire { node })
+    }
+
+    /// Returns whether the files have changed, or a node has joined that they do not list. Such a node
+    /// counts as leaving until they do, because a rollback may come before they show it.
+    fn must_begin(&self, stated: &TargetNodes) -> bool {
+        let has_unlisted = self.staying.iter().any(|node| !stated.contains(*node));
+        self.resize.stated.as_ref() != Some(stated)
+            || (has_unlisted && self.resize.target == self.resize.stated)
+    }
+
+    /// Returns the phase that the groups' members call for, or `None` if there is nothing to decide.
+    async fn next_phase(&self) -> Option<ResizePhase> {
+        match &self.resize.phase {
+            ResizePhase::Idle => return None,
+            _ if self.staying.is_empty() => return Some(ResizePhase::Idle),
+            ResizePhase::Moving { group, members } if members.is_subset(&self.staying) => {
+                let has_moved = self.members_of(*group).await? == *members;
+                return has_moved.then_some(ResizePhase::Planning);
+            }
+            _ if self.absent_node().is_some() => return None,
+            _ => {}
+        }
+        let mut current = self.placement().await?;
+        let zones = self.replication.engine.metadata.read().zones();
+        if let ResizePhase::Moving { group, members } = &self.resize.phase {
+            // The target has changed during this move. The recorded members have the group's size.
+            current.insert(*group, members.clone());
+            let members = spread(&current, &self.staying, &zones).remove(group)?;
+            return Some(ResizePhase::Moving {
+                group: *group,
+                members,
+            });
+        }
+        Some(match next_group(&current, &self.staying, &zones) {
+            Some((group, members)) => ResizePhase::Moving { group, members },
+            None if self.leaving.is_empty() => ResizePhase::Idle,
+            None => ResizePhase::Spread,
+        })
+    }
+
+    /// Returns the committed members of all groups, if every leader has answered.
+    async fn placement(&self) -> Option<Placement> {
+        let groups = Vec::from_iter(GroupId::up_to(self.replication.used_group_count()));
+        let queries = Vec::from_iter(groups.iter().map(|group| self.members_of(*group)));
+        let answers = join_all(queries).await;
+        let pairs = groups.into_iter().zip(answers);
+        pairs
+            .map(|(group, members)| Some((group, members?)))
+            .collect()
+    }
+
+    async fn members_of(&self, group: GroupId) -> Option<BTreeSet<NodeId>> {
+        let members = self.replication.committed_members(group).await?;
+        Some(members.into_iter().collect())
+    }
+}
+
+/// Returns the next change towards the wanted members. It adds before it removes, removes stopped
+/// members first and the leader last, and always leaves a running majority.
+fn next_change(
+    current: &[NodeId],
+    wanted: &BTreeSet<NodeId>,
+    leader: NodeId,
+    is_up: impl Fn(NodeId) -> bool,
+) -> Option<MemberChange> {
+    if current.len() <= wanted.len() {
+        let mut candidates = wanted.iter().copied();
+        let new = candidates.find(|node| !current.contains(node) && is_up(*node));
+        return new.map(MemberChange::Add);
+    }
+    let members = || current.iter().copied();
+    let surplus = members().filter(|node| !wanted.contains(node));
+    let old = surplus.min_by_key(|node| (is_up(*node), *node == leader))?;
+    let running = members().filter(|node| *node != old && is_up(*node));
+    (running.count() * 2 >= current.len()).then_some(MemberChange::Remove(old))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_gains_a_member_before_it_loses_one_and_keeps_a_running_majority() {
+        let change = |current: &[u64], down: &[u64]| {
+            let current = Vec::from_iter(current.iter().copied().map(NodeId));
+            let wanted = BTreeSet::from([1, 2, 3].map(NodeId));
+            next_change(&current, &wanted, NodeId(4), |node| !down.contains(&node.0))
+        };
+        let removed = |node| Some(MemberChange::Remove(NodeId(node)));
+        assert_eq!(change(&[1, 4, 5], &[2]), Some(MemberChange::Add(NodeId(3))));
+        assert_eq!(change(&[1, 3, 4, 5], &[]), removed(5));
+        assert_eq!(change(&[1, 4, 5, 6], &[6]), removed(6));
+        assert_eq!(change(&[1, 2, 3, 4], &[1, 2]), None);
+        assert_eq!(change(&[1, 2, 3], &[]), None);
+    }
+}
