@@ -144,8 +144,10 @@ class SingleNode:
         self.write("kubeconfig", configuration).chmod(0o600)
         os.environ.update(KUBECONFIG=str(self.kubeconfig), HOME=str(self.directory))
         until("the API server is ready", lambda: succeeds("kubectl", "get", "--raw=/readyz"))
-        for program in ["kube-controller-manager", "kube-scheduler"]:
-            self.spawn(program, f"--kubeconfig={self.kubeconfig}", "--leader-elect=false")
+        common = [f"--kubeconfig={self.kubeconfig}", "--leader-elect=false"]
+        authority = f"--root-ca-file={server['certificate-authority']}"
+        self.spawn("kube-controller-manager", *common, authority)
+        self.spawn("kube-scheduler", *common)
 
     def start_runtime(self, images):
         addresses = {"type": "host-local", "subnet": "10.244.0.0/24"}

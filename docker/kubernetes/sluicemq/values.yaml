@@ -23,18 +23,20 @@ image:
   pullSecrets: []
 
 # The number of nodes: 1 for a standalone broker, 3 or more for a cluster that survives the loss of
-# a node. `helm upgrade` can change the size of a cluster, with the two jobs below.
+# a node. When it changes, the cluster moves its replicas by itself.
 replicaCount: 3
 
-# The jobs that move replicas and add or remove cluster members when replicaCount changes.
 scaling:
-  # Run them in every upgrade. Argo CD and `helm template` need this, as they cannot see a change.
+  # How long each pod after the third delays its stop, to learn whether the cluster shrinks. It must
+  # cover the time that Kubernetes takes to update a mounted ConfigMap.
+  noticeSeconds: 90
+  # Run `sluicectl cluster resize` in two jobs around every upgrade. Only images up to 0.3 need that.
   runJobs: false
-  # The administrator that they log in as, if not that of `auth`, and the Secret with its password
+  # The administrator that jobs log in as, if not that of `auth`, and the Secret with its password
   # under auth.existingSecretPasswordKey.
   username: ""
   existingPasswordSecret: ""
-  # The time limit of each job.
+  # The time limit of each job, and of a leaving pod's handover.
   timeoutSeconds: 3600
 
 nameOverride: ""
@@ -57,6 +59,10 @@ auth:
   # An existing Secret that holds the cluster secret, and its key.
   existingErlangSecret: ""
   existingSecretErlangKey: rabbitmq-erlang-cookie
+  # While the cluster secret is changed: the old one, or its key in existingErlangSecret. Setting or
+  # removing it restarts the pods one at a time.
+  previousErlangCookie: ""
+  existingSecretPreviousErlangKey: ""
   tls:
     # Serve AMQPS and HTTPS in addition to the plain ports.
     enabled: false
@@ -130,7 +136,7 @@ resources:
 # How long a stopping pod keeps serving while Services stop sending it new connections.
 preStopSeconds: 5
 # How long a stopping pod then waits while the other nodes need it for a majority. 0 disables the
-# wait. The pod's grace period is this plus terminationGracePeriodSeconds.
+# wait. The pod's grace period adds this and the times of `scaling` to the next value.
 quorumWaitSeconds: 300
 # Time for preStopSeconds and for the broker to transfer leadership and close its connections.
 terminationGracePeriodSeconds: 60
@@ -143,7 +149,11 @@ podAntiAffinityPreset: soft
 affinity: {}
 nodeSelector: {}
 tolerations: []
+# Replaces the default, with which the pods of a cluster prefer separate zones.
 topologySpreadConstraints: []
+# Read each pod's zone from its machine, with a ClusterRole that may get nodes. Kubernetes 1.35 and
+# later tell a pod its zone without this.
+zoneLookup: false
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}

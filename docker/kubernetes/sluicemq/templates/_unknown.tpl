@@ -8,14 +8,15 @@ values.schema.json, so docker/kubernetes/test checks that the three agree.
   persistence, resources, preStopSeconds, quorumWaitSeconds, terminationGracePeriodSeconds,
   podManagementPolicy, podAntiAffinityPreset, affinity, nodeSelector, tolerations,
   topologySpreadConstraints, priorityClassName, podAnnotations, podLabels, pdb, podSecurityContext,
-  containerSecurityContext, livenessProbe, readinessProbe, metrics]
+  containerSecurityContext, livenessProbe, readinessProbe, metrics, zoneLookup]
 global: [storageClass, compatibility]
 global.compatibility: [openshift]
 global.compatibility.openshift: [adaptSecurityContext]
 image: [repository, tag, pullPolicy, pullSecrets]
-scaling: [runJobs, username, existingPasswordSecret, timeoutSeconds]
+scaling: [runJobs, username, existingPasswordSecret, timeoutSeconds, noticeSeconds]
 auth: [username, password, existingPasswordSecret, existingSecretPasswordKey, erlangCookie,
-  existingErlangSecret, existingSecretErlangKey, tls]
+  existingErlangSecret, existingSecretErlangKey, previousErlangCookie,
+  existingSecretPreviousErlangKey, tls]
 auth.tls: [enabled, existingSecret]
 service: [type, ports, annotations, loadBalancerSourceRanges, portEnabled, tlsPortEnabled,
   managerPortEnabled, managerTlsPortEnabled, metricsPortEnabled]

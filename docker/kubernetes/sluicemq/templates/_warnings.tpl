@@ -18,6 +18,7 @@ WARNING: {{ . }} is not a value of this chart and has no effect; `helm show valu
 {{- $overridden = merge $overridden (dict
   "cluster.node" "replicaCount"
   "cluster.nodes" "replicaCount"
+  "cluster.target_nodes_file" "replicaCount"
   "cluster.secret" "auth.erlangCookie"
   "listeners.cluster" "service.ports.dist") -}}
 {{- end -}}
@@ -51,6 +52,9 @@ WARNING: {{ . }}.enabled has no effect, because Kubernetes has no such field; re
 {{- end -}}
 {{- end -}}
 {{- with .Values -}}
+{{- if and .zoneLookup $replicas (not (include "sluicemq.zoneSource" $)) }}
+WARNING: zoneLookup has no effect on a single node, or if node.zone is set.
+{{- end -}}
 {{- if and .persistence.existingClaim (or (gt $replicas 1) (not .persistence.enabled)) }}
 WARNING: persistence.existingClaim has no effect; it needs persistence.enabled and replicaCount 1.
 {{- end -}}

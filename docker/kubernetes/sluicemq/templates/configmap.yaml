@@ -1,4 +1,4 @@
-# The first two ConfigMaps are mounted as directories, so the running broker sees changes.
+# The ConfigMaps are mounted as directories, so the running broker sees changes.
 apiVersion: v1
 kind: ConfigMap
 metadata:

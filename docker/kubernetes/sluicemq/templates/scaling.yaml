@@ -1,20 +1,30 @@
 {{- /*
-A change of replicaCount runs `sluicectl cluster resize` in two jobs: `prepare` before the pods change,
-and `finish` after. If the first fails, Helm leaves the release as it was.
+The cluster resizes itself. Where Helm sees a shrink coming, the job `check` only refuses one that
+would leave queues behind. Pods of release 0.3 or of its chart need `prepare` before the pods change,
+and `finish` after. If the first job fails, Helm leaves the release as it was.
 */}}
 {{- $name := include "sluicemq.fullname" . }}
 {{- $auth := .Values.auth }}
 {{- $scaling := .Values.scaling | default dict }}
 {{- $timeout := int ($scaling.timeoutSeconds | default 3600) }}
 {{- $wanted := int .Values.replicaCount }}
-{{- $current := int (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name)) }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $current := int (dig "spec" "replicas" 0 $installed) }}
 {{- /* Going to no pods and back only stops and starts the cluster. */}}
 {{- $isResized := and $current $wanted (ne $current $wanted) }}
 {{- if and $isResized (eq (min $current $wanted) 1) }}
 {{- fail (printf "replicaCount cannot change from %d to %d, because one pod is a standalone broker; install a second release, and move there with `sluicectl migrate`" $current $wanted) }}
 {{- end }}
-{{- if or $isResized $scaling.runJobs }}
-{{- range $step, $hook := dict "prepare" "pre-upgrade" "finish" "post-upgrade" }}
+{{- $shrinks := and $isResized (lt $wanted $current) }}
+{{- $isOldImage := regexMatch "^v?0\\.[123]\\." (include "sluicemq.text" .Values.image.tag) }}
+{{- $handsOver := contains "await-handover" (toJson $installed.spec) }}
+{{- $jobs := dict }}
+{{- if or $scaling.runJobs (and $isResized $isOldImage) (and $shrinks (not $handsOver)) }}
+{{- $jobs = dict "prepare" "pre-upgrade" "finish" "post-upgrade" }}
+{{- else if $shrinks }}
+{{- $jobs = dict "check" "pre-upgrade" }}
+{{- end }}
+{{- range $step, $hook := $jobs }}
 {{- with $ }}
 ---
 apiVersion: batch/v1
@@ -65,6 +75,5 @@ spec:
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 256Mi}
-{{- end }}
 {{- end }}
 {{- end }}

@@ -9,6 +9,13 @@
 {{- $given := include "sluicemq.credential" (list "auth.erlangCookie" $auth.erlangCookie) }}
 {{- $entries = append $entries (dict "key" $auth.existingSecretErlangKey "given" $given "length" 48) }}
 {{- end }}
+{{- $previous := include "sluicemq.credential" (list "auth.previousErlangCookie" $auth.previousErlangCookie) }}
+{{- if and $auth.existingSecretPreviousErlangKey (or $previous (not $auth.existingErlangSecret)) }}
+{{- fail "auth.existingSecretPreviousErlangKey names a key of auth.existingErlangSecret; set that, or use only auth.previousErlangCookie" }}
+{{- end }}
+{{- if $previous }}
+{{- $entries = append $entries (dict "key" "previous-erlang-cookie" "given" $previous) }}
+{{- end }}
 {{- if $entries }}
 {{- $installed := lookup "v1" "Secret" .Release.Namespace $name }}
 {{- $data := dict }}

@@ -3,7 +3,8 @@
 {{- $auth := .Values.auth }}
 {{- $clustered := gt (int .Values.replicaCount) 1 }}
 {{- $grace := int .Values.terminationGracePeriodSeconds }}
-{{- $quorumWait := int (include "sluicemq.quorumWaitSeconds" .) }}
+{{- $waits := add (include "sluicemq.quorumWaitSeconds" .) (include "sluicemq.handoverSeconds" .) }}
+{{- $zoneSource := include "sluicemq.zoneSource" . }}
 {{- if and $clustered (eq (toString .Values.podManagementPolicy) "OrderedReady") }}
 {{- fail "podManagementPolicy OrderedReady cannot start a cluster, because the first pod is not ready without the others; use Parallel" }}
 {{- end }}
@@ -38,7 +39,7 @@ spec:
       {{- include "sluicemq.pullSecrets" . | nindent 6 }}
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add $grace $quorumWait }}
+      terminationGracePeriodSeconds: {{ add $grace $waits }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ include "sluicemq.string" . }}
       {{- end }}
@@ -70,6 +71,20 @@ spec:
       {{- end }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{- toYaml . | nindent 8 }}
+      {{- else }}
+      {{- if $clustered }}
+      # A required constraint would exclude machines without the label.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "sluicemq.selector" . | nindent 14 }}
+      {{- end }}
+      {{- end }}
+      {{- if eq $zoneSource "lookup" }}
+      serviceAccountName: {{ $name | quote }}
+      initContainers: {{- include "sluicemq.zoneContainer" . | nindent 8 }}
       {{- end }}
       containers:
         - name: sluicemq
@@ -78,9 +93,15 @@ spec:
           securityContext: {{- include "sluicemq.securityContext" (list . .Values.containerSecurityContext) | nindent 12 }}
           {{- if $clustered }}
           # The node number is the pod's ordinal, the last part of its name, plus one.
+          # Images up to 0.3 would refuse the two newer settings.
           command: ["/bin/sh", "-c"]
           args:
             - export SLUICEMQ__CLUSTER__NODE=$((${HOSTNAME##*-} + 1));
+              {{- if eq $zoneSource "lookup" }}
+              read -r SLUICEMQ__NODE__ZONE </etc/sluicemq-zone/zone; export SLUICEMQ__NODE__ZONE;
+              {{- end }}
+              case `/usr/bin/sluicemq --version` in "sluicemq 0."[123].*)
+              unset SLUICEMQ__NODE__ZONE SLUICEMQ__CLUSTER__TARGET_NODES_FILE;; esac;
               exec /usr/bin/sluicemq --config /etc/sluicemq/broker.yaml
           {{- end }}
           env:
@@ -95,12 +116,27 @@ spec:
             - name: SLUICEMQ__CLUSTER__NODES
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}-nodes, key: nodes}
+            - {name: SLUICEMQ__CLUSTER__TARGET_NODES_FILE, value: /etc/sluicemq-nodes/nodes}
+            {{- if eq $zoneSource "label" }}
+            - name: SLUICEMQ__NODE__ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- end }}
             - {name: SLUICEMQ__LISTENERS__CLUSTER, value: "{{ $ports.dist }}"}
             - name: SLUICEMQ__CLUSTER__SECRET
               valueFrom:
                 secretKeyRef:
                   name: {{ include "sluicemq.string" ($auth.existingErlangSecret | default $name) }}
                   key: {{ include "sluicemq.string" $auth.existingSecretErlangKey }}
+            {{- if or $auth.existingSecretPreviousErlangKey (include "sluicemq.text" $auth.previousErlangCookie) }}
+            - name: SLUICEMQ__CLUSTER__PREVIOUS_SECRET
+              valueFrom:
+                secretKeyRef:
+                  name: {{ include "sluicemq.string" (and $auth.existingSecretPreviousErlangKey $auth.existingErlangSecret | default $name) }}
+                  key: {{ include "sluicemq.string" ($auth.existingSecretPreviousErlangKey | default "previous-erlang-cookie") }}
+                  # The key is removed before the last pod that names it is replaced.
+                  optional: {{ not $auth.existingSecretPreviousErlangKey }}
+            {{- end }}
             {{- end }}
             - {name: SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT, value: "{{ include "sluicemq.drainSeconds" . }}s"}
             - {name: SLUICEMQ__LISTENERS__AMQP, value: "{{ $ports.amqp }}"}
@@ -133,8 +169,8 @@ spec:
           livenessProbe:
             httpGet: {path: /healthz/live, port: metrics}
             {{- $liveness := deepCopy (.Values.livenessProbe | default dict) }}
-            {{- if $quorumWait }}
-            {{- /* A broker that hangs is restarted without the extra time for the quorum wait. */}}
+            {{- if $waits }}
+            {{- /* A broker that hangs is restarted without the extra time for the waits. */}}
             {{- $liveness = merge $liveness (dict "terminationGracePeriodSeconds" (max 1 $grace)) }}
             {{- end }}
             {{- with $liveness }}
@@ -158,6 +194,12 @@ spec:
             - {name: data, mountPath: /var/lib/sluicemq}
             - {name: configuration, mountPath: /etc/sluicemq, readOnly: true}
             - {name: policies, mountPath: /etc/sluicemq-policies, readOnly: true}
+            {{- if $clustered }}
+            - {name: sluicemq-nodes, mountPath: /etc/sluicemq-nodes, readOnly: true}
+            {{- end }}
+            {{- if eq $zoneSource "lookup" }}
+            - {name: sluicemq-zone, mountPath: /etc/sluicemq-zone, readOnly: true}
+            {{- end }}
             {{- if $auth.tls.enabled }}
             - {name: tls, mountPath: /etc/sluicemq-tls, readOnly: true}
             {{- end }}
@@ -169,6 +211,13 @@ spec:
           configMap: {name: {{ $name | quote }}}
         - name: policies
           configMap: {name: {{ $name }}-policies}
+        {{- if $clustered }}
+        - name: sluicemq-nodes
+          configMap: {name: {{ $name }}-nodes}
+        {{- end }}
+        {{- if eq $zoneSource "lookup" }}
+        {{- include "sluicemq.zoneVolumes" . | nindent 8 }}
+        {{- end }}
         {{- if $auth.tls.enabled }}
         - name: tls
           secret: {secretName: {{ required "auth.tls.enabled needs a certificate; set auth.tls.existingSecret to the Secret that holds it" $auth.tls.existingSecret | include "sluicemq.string" }}}
