@@ -14,7 +14,10 @@ use crate::http::methods::get;
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
-    RouteTable::new().route("/cluster/resize", get(status).put(begin))
+    RouteTable::new().route(
+        "/cluster/resize",
+        get(status).put(begin).returns_no_content(),
+    )
 }
 
 async fn status(State(api): State<Api>) -> Json<Value> {
