@@ -1,20 +1,24 @@
 //! Backlogs on a disk whose reads stall, and in many queues at once.
 
 use std::io::{self, IoSlice};
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp::Value;
-use broker::{BrokerOptions, DeclareQueue};
+use broker::{
+    Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, DeclareQueue, TcpNetwork,
+};
 use broker_core::QueueName;
+use broker_core::metadata::initial_changes;
 use parking_lot::RwLock;
 use storage::{Disk, DiskFile, DiskLock, RealDisk};
 use test_kit::wait::until;
 
-use crate::client::{Client, Sent, open_with, quorum, stop};
-use crate::disk::small_files;
+use crate::client::{Client, Sent, id_of, open_with, quorum, stop};
+use crate::disk::{page_out, small_files};
 
 /// A disk without a page cache, whose reads of segments wait while the gate is locked.
 #[derive(Clone, Debug, Default)]
@@ -74,7 +78,7 @@ impl DiskFile for GatedFile {
     }
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.1.waiting_reads.fetch_add(1, Ordering::SeqCst);
-        let open = self.1.gate.try_read_for(Duration::from_secs(20));
+        let open = self.1.gate.try_read_for(Duration::from_secs(40));
         self.1.waiting_reads.fetch_sub(1, Ordering::SeqCst);
         assert!(
             open.is_some(),
@@ -250,6 +254,71 @@ async fn dead_letters_that_wait_for_the_disk_survive_a_purge_or_a_deletion() {
             .vhosts()
             .any(|own| own.queue("q").is_some());
         assert_eq!(is_left, action == "purge", "{action}");
+    }
+}
+
+async fn two_nodes(dir: &Path, disk: &GatedDisk) -> Vec<Broker> {
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let members = Vec::from_iter((1..).zip(&listeners).map(|(node, listener)| {
+        let address = listener.local_addr().unwrap().to_string();
+        ClusterMember { node, address }
+    }));
+    let opening = (1..).zip(listeners).map(|(node, listener)| {
+        let mut options = BrokerOptions::new(dir.join(format!("{node}")));
+        options.groups = 1;
+        options.disk = Arc::new(disk.clone());
+        options.cluster = Some(ClusterOptions {
+            node,
+            members: members.clone(),
+            secret: ClusterSecret::new("secret"),
+            network: Arc::new(TcpNetwork::new(listener, None)),
+            force_new_cluster: false,
+            group_size: 2,
+            node_timeout: Duration::from_secs(30),
+        });
+        Broker::open(options)
+    });
+    let brokers = futures::future::try_join_all(opening).await.unwrap();
+    let is_ready = |own: &Broker| own.readiness().is_ok() && own.metadata().has_request_ids();
+    until("the nodes are ready", || brokers.iter().all(is_ready)).await;
+    for change in initial_changes(&"/".into(), &"guest".into(), "".into(), "".into()) {
+        brokers[0].apply(&change).await.unwrap();
+    }
+    brokers
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "outlasts the 15 s of a call between nodes"]
+#[allow(clippy::await_holding_lock, reason = "the lock is the stall")]
+async fn a_deletion_through_another_node_waits_for_dead_letters_beyond_one_call() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), GatedDisk::default());
+    let brokers = two_nodes(dir.path(), &disk).await;
+    let [mut client, mut consumer, mut remote] =
+        [0, 0, 1].map(|at: usize| Client::connect(&brokers[at]));
+    let name = QueueName::new("q");
+    client.declare("q", true, &limited("classic")).await;
+    client.declare("dead", true, &[]).await;
+    fill(&mut client, &["q".to_owned()], BACKLOG).await;
+    page_out(&brokers[0], id_of(&brokers[0], "q"), 0).await;
+    consumer.consume("dead", "c", true).await;
+    let got = client.channel.get(name.clone(), false).await.unwrap();
+    assert!(got.is_some());
+
+    let stall = disk.gate.write();
+    client.channel.nack(1, false, false).unwrap();
+    client.channel.end_turn();
+    until("a read waits", || {
+        disk.waiting_reads.load(Ordering::SeqCst) > 0
+    })
+    .await;
+    let mut deletion = Box::pin(remote.channel.delete_queue(name, false, false));
+    let early = tokio::time::timeout(Duration::from_secs(17), &mut deletion).await;
+    drop(stall);
+    assert!(early.is_err(), "{early:?}");
+    deletion.await.unwrap();
+    assert_eq!(consumer.take_sent(1).await.len(), 1);
+    for broker in brokers {
+        broker.shutdown().await.unwrap();
     }
 }
 

@@ -70,6 +70,15 @@ fn find_channel(context: &QueueContext, channel_state: ChannelId) -> Option<Arc<
     })
 }
 
+fn unprepared_deletion(queue: &Queue) -> Refusal {
+    let Queue { name, vhost, .. } = queue;
+    let what = format!(
+        "queue '{name}' in vhost '{vhost}' was not deleted: its leader has not reported that its \
+         dead letters are published; check that node's disk, and try again"
+    );
+    Refusal::NoMajority { what: what.into() }
+}
+
 /// Waits until all removals from the queue so far are committed.
 pub(crate) async fn commit_removals(context: &QueueContext, queue: &Queue) -> Result<(), Refusal> {
     let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
@@ -168,13 +177,32 @@ impl Replication {
             // A queue can be deleted even if its node is down.
             Leader::Remote(node) => match self.call(node, queue.id, call.clone()).await {
                 Some(CallResponse::Counts { ready, consumers }) => Some((ready, consumers)),
-                Some(_) => self.leader_counts(queue, call).await.unwrap_or_default(),
+                Some(_) => self
+                    .leader_counts(queue, call.clone())
+                    .await
+                    .unwrap_or_default(),
                 None => None,
             },
             Leader::Unknown => None,
             Leader::Local => Some(queue.declare_ok_counts()),
         };
+        if counts.is_none() && self.is_leader_answering(queue).await {
+            // It is not down, so it may still be reading dead letters.
+            let counts = self.leader_counts(queue, call).await;
+            return counts.map_err(|_| unprepared_deletion(queue));
+        }
         Ok(Some(counts.unwrap_or_default()))
+    }
+
+    /// Returns whether another node leads the queue, and answers a call that waits for nothing.
+    async fn is_leader_answering(&self, queue: &Queue) -> bool {
+        match self.queue_leader(queue) {
+            Leader::Remote(node) if self.links.is_connected(node) => {
+                let response = self.call(node, queue.id, Call::Counts).await;
+                matches!(response, Some(CallResponse::Counts { .. }))
+            }
+            _ => false,
+        }
     }
 
     /// Waits for a round trip to each other node that leads one of these queues, unless it is silent.
