@@ -261,6 +261,11 @@ impl<C: ContentHandle> QueueMachine<C> {
                 message.delivery_count = message.delivery_count.saturating_add(1);
             }
         }
+        if self.work.is_some()
+            && let Some(id) = self.table.id_at(place)
+        {
+            self.hold_until_committed(now, id, place);
+        }
         self.dead_letter_or_drop(place, DeathReason::Rejected, out);
         if let Some(at) = lease {
             self.refresh_slot(at);
@@ -311,6 +316,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.is_outdated(place) {
             self.remove_at(place, RemovalReason::Replaced, out);
         } else if is_over_limit {
+            self.hold_until_committed(now, id, place);
             self.dead_letter_or_drop(place, DeathReason::DeliveryLimit, out);
         } else {
             let until = self.rules.retry_at(now, cause, delivery_count, id);

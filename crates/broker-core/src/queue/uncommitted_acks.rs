@@ -3,8 +3,12 @@
 //! An ack takes effect before it is committed, so the next leader may lack the last few. A replicated
 //! queue therefore keeps a group in progress until its consumer's ack is committed. Only the last
 //! message that the group has delivered can then come again.
+//!
+//! A message that is rejected, or that reaches its delivery limit, holds its group in the same way: until
+//! its removal is committed, or the record that it is a pending dead letter.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use super::entry::EntryId;
 use super::groups::GroupSlot;
@@ -34,9 +38,10 @@ impl<C: ContentHandle> QueueMachine<C> {
             && let Some(work) = &mut self.work
             && let Some(groups) = &mut work.groups
             && groups.is_ordered(place)
+            && let Entry::Vacant(awaited) = work.acks.groups.entry(id)
             && let Some(group) = groups.hold(place)
         {
-            work.acks.groups.insert(id, group);
+            awaited.insert(group);
             work.acks.timeout_at.get_or_insert(now + COMMIT_WAIT_MAX);
         }
     }
@@ -50,7 +55,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             && self.groups().is_some_and(|groups| groups.blocked() > 0)
     }
 
-    /// Lets the groups of these removed messages continue. Returns whether any was waiting.
+    /// Lets the groups of these removed or dead messages continue. Returns whether any was waiting.
     pub fn on_removals_committed(
         &mut self,
         now: Timestamp,

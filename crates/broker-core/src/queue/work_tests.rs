@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::dispatch::no_quota;
 use super::{
-    ChannelId, Consumer, ConsumerId, DiscardCause, Entry, EntryId, QueueMachine, Settlement,
+    ChannelId, Consumer, ConsumerId, DiscardCause, Entry, EntryId, QueueMachine, ReturnCause,
+    Settlement,
 };
 use crate::names::ExchangeName;
 use crate::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
@@ -205,5 +206,31 @@ fn a_replicated_group_continues_when_its_ack_is_committed_or_the_log_has_stalled
             queue.on_deadline(Timestamp(5_100), &mut out);
         }
         assert_eq!(queue.next_ready(), Some(EntryId(id + 1)));
+    }
+}
+
+#[test]
+fn a_replicated_group_awaits_the_commit_of_a_dead_letter_once() {
+    let settings = QueueSettings {
+        dead_letter_exchange: Some(ExchangeName::new("failed")),
+        dead_letter_strategy: DeadLetterStrategy::AtLeastOnce,
+        delivery_limit: Some(0),
+        ..settings()
+    };
+    for how in [
+        Settlement::Discard(DiscardCause::Reject),
+        Settlement::Requeue(ReturnCause::ConnectionLost),
+    ] {
+        let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
+        for id in 1..=2 {
+            publish(&mut queue, entry(id), keyed(id));
+        }
+        queue.hold_back(EntryId(u64::MAX));
+        assert_eq!(take(&mut queue, how), Some(1));
+        assert_eq!(queue.next_ready(), None);
+        let ids = [EntryId(1)];
+        queue.settle_after_failover(NOW, &ids, Settlement::Ack, |_| false, &mut Vec::new());
+        assert!(queue.on_removals_committed(NOW, ids.into_iter()));
+        assert_eq!(queue.next_ready(), Some(EntryId(2)));
     }
 }

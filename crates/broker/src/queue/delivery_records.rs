@@ -210,24 +210,28 @@ impl Queue {
         let Some(mut state) = self.lock() else {
             return;
         };
-        let Some(records) = &mut state.clients.records else {
-            return;
-        };
-        let (now, before) = (clock::now(), records.awaited.len());
+        let (now, mut has_released) = (clock::now(), false);
         for (id, record) in committed {
-            if records.awaited.get(&id) == Some(&record) {
+            if matches!(record.requeue_state, RequeueState::DeadLetterPending(_)) {
+                has_released |= state
+                    .machine
+                    .on_removals_committed(now, std::iter::once(id));
+            }
+            if let Some(records) = &mut state.clients.records
+                && records.awaited.get(&id) == Some(&record)
+            {
                 records.awaited.remove(&id);
                 if record.requeue_state == RequeueState::Unacked {
                     records.unacked.on_committed_ahead(now);
                 }
+                records.stalled_checks = 0;
+                has_released = true;
             }
         }
-        if records.awaited.len() == before {
-            return;
-        }
-        records.stalled_checks = 0;
         drop(state);
-        self.with_machine(context, deferred, |_, _, _| {});
+        if has_released {
+            self.with_machine(context, deferred, |_, _, _| {});
+        }
     }
 
     /// Has the queue checked periodically, if it needs that. Called at the end of a turn.
