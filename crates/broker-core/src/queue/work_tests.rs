@@ -9,7 +9,7 @@ use super::{
     Settlement,
 };
 use crate::names::ExchangeName;
-use crate::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
+use crate::settings::{DeadLetterStrategy, Overflow, QueueKind, QueueSettings};
 use crate::time::Timestamp;
 use crate::work_queue::{
     DeduplicationKeep, DeduplicationSettings, GroupSettings, KeyHash, KeySource, WorkAttributes,
@@ -232,5 +232,28 @@ fn a_replicated_group_awaits_the_commit_of_a_dead_letter_once() {
         queue.settle_after_failover(NOW, &ids, Settlement::Ack, |_| false, &mut Vec::new());
         assert!(queue.on_removals_committed(NOW, ids.into_iter()));
         assert_eq!(queue.next_ready(), Some(EntryId(2)));
+    }
+}
+
+#[test]
+fn a_value_that_may_have_been_refused_replaces_none_but_is_replaced() {
+    for keep in [DeduplicationKeep::Last, DeduplicationKeep::Update] {
+        let mut settings = QueueSettings {
+            max_length: Some(1),
+            overflow: Overflow::RejectPublish,
+            ..settings()
+        };
+        let work = Arc::get_mut(settings.work.as_mut().unwrap()).unwrap();
+        work.deduplication.as_mut().unwrap().keep = keep;
+        let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
+        for id in 1..=2 {
+            queue.restore(entry(id));
+            queue.restore_attributes(EntryId(id), &keyed(7), NOW);
+        }
+        queue.catch_up(NOW, &mut Vec::new());
+        assert_eq!(queue.counts().ready, 2);
+        assert!(publish(&mut queue, entry(3), keyed(7)));
+        let order = std::iter::from_fn(|| take(&mut queue, Settlement::Ack));
+        assert_eq!(Vec::from_iter(order), [3]);
     }
 }
