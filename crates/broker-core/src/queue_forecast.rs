@@ -167,11 +167,13 @@ fn growth_ms_max(
     arrived: MessageVolume,
     period_ms: u64,
 ) -> Option<u64> {
+    let messages = counts.ready + counts.delayed;
+    let bytes = counts.ready_bytes + counts.delayed_bytes;
     let limits = [
-        (settings.max_length, counts.ready, arrived.messages),
-        (settings.capacity_messages, counts.ready, arrived.messages),
-        (settings.max_length_bytes, counts.ready_bytes, arrived.bytes),
-        (settings.capacity_bytes, counts.ready_bytes, arrived.bytes),
+        (settings.max_length, messages, arrived.messages),
+        (settings.capacity_messages, messages, arrived.messages),
+        (settings.max_length_bytes, bytes, arrived.bytes),
+        (settings.capacity_bytes, bytes, arrived.bytes),
     ];
     limits
         .into_iter()
@@ -283,6 +285,21 @@ mod tests {
             s.overflow = Overflow::FlowToDisk;
         });
         assert_eq!(ignored, bytes(|_| {}));
+    }
+
+    #[test]
+    fn scheduled_messages_use_up_a_limit() {
+        let settings = QueueSettings {
+            max_length: Some(20),
+            ..QueueSettings::default()
+        };
+        let counts = QueueCounts {
+            delayed: 15,
+            delayed_bytes: 15 * MESSAGE.bytes,
+            ..QueueCounts::default()
+        };
+        let found = steady(0..100).forecast(second(100), QueueKind::Quorum, &settings, &counts);
+        assert_eq!(found.worst_case_bytes, Some(20_000));
     }
 
     #[test]
