@@ -9,7 +9,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use integration_tests::connection::{Instead, QUIET, TIMEOUT};
-use integration_tests::request::{queue_declare, queue_purge};
+use integration_tests::request::{
+    basic_consume, basic_get, queue_declare, queue_delete, queue_purge,
+};
 use integration_tests::{
     Channel, ConsumerSpec, Delivery, ExchangeSpec, Properties, Publication, QueueSpec, Value,
     expect_after, expect_soon,
@@ -390,6 +392,19 @@ fn a_node_without_a_majority_closes_the_connections_that_it_cannot_serve() {
     for channel in [replicated, remote, transient] {
         assert_eq!(channel.expect_close().code, 320);
     }
+    for request in [
+        basic_consume(&ConsumerSpec::of("replicated")),
+        basic_get("remote", false),
+        queue_declare(&QueueSpec::passive("replicated")),
+        queue_declare(&QueueSpec::durable("new")),
+        queue_purge("replicated"),
+        queue_delete("replicated"),
+    ] {
+        let channel = cluster.channel(SILENT);
+        channel.send(&request);
+        assert_eq!(channel.expect_close().code, 320);
+    }
+    assert_eq!(cluster.channel(SILENT).ready("local"), 0);
     local.put_all("local", ["m"]);
     assert_eq!(local.expect_texts(1), ["m"]);
 

@@ -91,7 +91,7 @@ impl From<Refusal> for ApiError {
             }
             Refusal::EventExchangeRestricted { .. } => return Self::Forbidden(refusal.to_string()),
             // A 404 would tell the client that a queue whose node is down does not exist.
-            Refusal::NoMajority { .. } | Refusal::QueueDown { .. } => {
+            Refusal::NoMajority { .. } | Refusal::QueueDown { .. } | Refusal::NodeOutOfService => {
                 return Self::Unavailable(refusal.to_string());
             }
             _ => {}

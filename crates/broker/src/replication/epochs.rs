@@ -114,6 +114,15 @@ impl Replication {
         self.epochs.is_out_of_service.load(Ordering::Acquire)
     }
 
+    /// Fails if a request should not wait for other nodes. A node that is out of service but reaches the
+    /// majority, as after a restart, is about to begin its next epoch.
+    pub(crate) fn check_in_service(&self) -> Result<(), Refusal> {
+        if self.is_out_of_service() && self.metadata_lease.is_cut_off() {
+            return Err(Refusal::NodeOutOfService);
+        }
+        Ok(())
+    }
+
     fn leads_metadata(&self) -> bool {
         self.metadata_group()
             .is_some_and(|group| group.has_quorum_lease())

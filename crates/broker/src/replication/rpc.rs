@@ -449,6 +449,10 @@ impl Replication {
             if !self.context().has_queue(queue.id) {
                 return Err(CallError::Queue(QueueError::BeingDeleted));
             }
+            // A call without an answer may be served until its deadline.
+            if attempts.unanswered_since.is_none() {
+                self.check_in_service().map_err(CallError::Refused)?;
+            }
             if !is_down && !self.is_stopping() && attempts.pause().await {
                 continue;
             }

@@ -184,6 +184,13 @@ impl Node {
             .is_some_and(|replication| replication.metadata_lease.is_cut_off())
     }
 
+    /// Refuses a client's request that needs a majority, if this node has lacked one for too long.
+    pub(super) fn check_in_service(&self) -> Result<(), Refusal> {
+        self.replication
+            .as_deref()
+            .map_or(Ok(()), Replication::check_in_service)
+    }
+
     /// Returns whether the client requests received so far must wait for [`Node::caught_up`].
     pub(crate) fn is_catching_up(&self) -> bool {
         self.replication

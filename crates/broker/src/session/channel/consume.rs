@@ -255,6 +255,9 @@ impl Channel {
             queue.prepare_deliveries(self.node.context(), prefetch, deferred)
         });
         if let Some(group) = awaited {
+            if self.node.context().is_fenced(queue.driver) {
+                self.node.check_in_service()?;
+            }
             self.node.context().groups.channel_barrier(
                 group,
                 &self.node.context().write_backlog,

@@ -155,6 +155,7 @@ impl Channel {
     }
 
     async fn apply_change(&self, change: MetadataChange) -> Result<MetadataOutcome, Refusal> {
+        self.node.check_in_service()?;
         let author = &self.state.connection.options.user;
         let scope = self.state.connection.audit_scope();
         scope.run(self.node.apply_as(&change, Some(author))).await
@@ -622,6 +623,7 @@ impl Channel {
         let Some(live) = record.and_then(|record| self.node.context().queue(record.id)) else {
             return Ok(0);
         };
+        self.node.check_in_service()?;
         let deletion = QueueDeletion {
             id: None,
             round: None,
