@@ -1,7 +1,7 @@
 //! What a restart finds: confirmed messages, settled ones gone, metadata as it was.
 
-use broker::{Broker, BrokerOptions, OpenError, StorageError, StorageOptions};
-use broker_core::QueueName;
+use broker::{Broker, BrokerOptions, Consume, OpenError, StorageError, StorageOptions};
+use broker_core::{QueueName, Refusal};
 use test_kit::wait::until;
 
 use crate::client::{Client, Sent, id_of, open, open_with, quorum, start_with_client, stop};
@@ -434,4 +434,27 @@ async fn message_that_expires_during_a_restart_is_dead_lettered_after_a_replayed
         has_dead_letter(&restarted)
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_channel_that_outlasts_a_stop_gets_no_message() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    client.declare("q", false, &[]).await;
+    client.publish_transient("", "q", "m");
+    client.channel.end_turn();
+    broker.shutdown().await.unwrap();
+
+    let got = client.channel.get(QueueName::new("q"), false).await;
+    assert_eq!(got.unwrap_err(), Refusal::Shutdown);
+    let consume = Consume {
+        queue: QueueName::new("q"),
+        consumer_tag: "c".into(),
+        no_ack: false,
+        exclusive: false,
+        arguments: Default::default(),
+    };
+    assert_eq!(
+        client.channel.consume(consume).await.unwrap_err(),
+        Refusal::Shutdown
+    );
 }
