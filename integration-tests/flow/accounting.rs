@@ -254,6 +254,11 @@ fn the_default_queue_drops_from_its_largest_source_also_after_a_restart() {
     let forged = Properties::persistent().header("x-last-death-queue", "payments");
     let message = Publication::to_queue(DEFAULT_QUEUE, vec![9; 14_000]);
     assert!(channel.publish_confirmed(&message.with(forged)));
+    assert_eq!(
+        channel.ready(DEFAULT_QUEUE),
+        3,
+        "the size is never exceeded"
+    );
     expect_removed(&http, DEFAULT_QUEUE, "maxlen", 4);
     let kept = std::iter::from_fn(|| channel.take(DEFAULT_QUEUE));
     assert_eq!(

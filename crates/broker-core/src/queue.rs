@@ -67,6 +67,7 @@ mod scheduled;
 mod scheduled_moves;
 mod settle;
 mod single_active;
+mod source_limit;
 mod superseded;
 mod table;
 mod token_bucket;
@@ -106,6 +107,7 @@ pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, E
 pub use handle::{ContentHandle, PackedHandle};
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
+pub use source_limit::SourceLimit;
 pub use work_notes::WorkNote;
 pub use work_records::{KeyDecisions, UndecidedKey, WorkRecord};
 pub use work_view::{GroupCounts, WorkCounts};

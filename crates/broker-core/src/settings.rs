@@ -335,10 +335,9 @@ pub struct QueueSettings {
     pub max_length: Option<u64>,
     /// The maximum total size of the messages.
     pub max_length_bytes: Option<u64>,
-    /// How far the queue's state machine lets it exceed `max_length_bytes`. Only a default
-    /// dead-letter queue has a margin, within which its driver chooses the messages to drop.
+    /// Whether a `SourceLimit` enforces `max_length_bytes`, as in a default dead-letter queue.
     #[serde(skip)]
-    pub margin_bytes: u64,
+    pub drops_by_source: bool,
     /// How long a stream keeps its messages.
     pub max_age_ms: Option<u64>,
     /// The size at which a stream starts a new segment. `None` means `SEGMENT_BYTES_DEFAULT`.

@@ -15,7 +15,7 @@
 //! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
 //! | Transactions | `commit_turn`, `readers` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
-//! | Removing | `effects`, `removal`, `dead_letter`, `dead_letter_reads`, `purge`, `logged_removal`, `deletion`, `unleased` |
+//! | Removing | `effects`, `removal`, `dead_letter`, `dead_letter_reads`, `purge`, `logged_removal`, `deletion`, `unleased`, `source_limit` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
 //! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
 //! | Work queues | `work`, `late_deliveries` |
@@ -64,6 +64,7 @@ mod requeue_streak;
 pub(crate) mod resident;
 mod scratch;
 mod size_estimate;
+pub(crate) mod source_limit;
 pub(crate) mod timers;
 mod unleased;
 mod unreadable;
@@ -599,6 +600,9 @@ impl Queue {
             if end != DispatchEnd::Budget && skipped == 0 {
                 break;
             }
+        }
+        if self.is_default_dead_letter_queue {
+            self.enforce_source_limit(context, state, u64::MAX, deferred);
         }
         self.read_dead_letters(context, now, state, deferred);
         let is_at_prefetch = state.machine.is_limited_by_prefetch();

@@ -10,9 +10,6 @@ use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
 /// The name of the default dead-letter queue.
 pub const DEFAULT_DEAD_LETTER_QUEUE: &str = "sluicemq.dead-letters";
 
-/// The least that a queue accepts beyond its size while the sources of its messages are being read.
-const MARGIN_BYTES_MIN: u64 = 64 << 20;
-
 /// How much the default dead-letter queues keep. Beyond a size, the oldest messages of the largest
 /// sources are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +43,7 @@ impl DefaultQueueLimits {
     pub(crate) fn queue_settings(&self, defaults: &QuorumDefaults) -> QueueSettings {
         QueueSettings {
             max_length_bytes: Some(self.queue_bytes_max()),
-            margin_bytes: self.queue_bytes_max().max(MARGIN_BYTES_MIN),
+            drops_by_source: true,
             message_ttl_ms: Some(self.max_age_ms),
             delivery_limit: None,
             delayed_retry: None,

@@ -146,15 +146,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
-    /// Drops a message that no consumer has, if the queue has more than `bytes_max` of those.
-    pub fn drop_above(&mut self, bytes_max: u64, id: super::EntryId, out: &mut Effects<C>) {
-        if !self.is_suspended
-            && self.limited_size().1 > bytes_max
-            && let Some(place) = self.table.find(id)
-            && self.is_waiting(place)
-        {
-            self.dead_letter_or_drop(place, DeathReason::MaxLength, out);
-        }
+    /// Returns whether the queue exceeds its limits only by messages that are about to be delivered.
+    pub(super) fn is_excess_held_back(&mut self) -> bool {
+        self.exceeds_limits(0, 0)
+            && self.is_head_held_back()
+            && !self.exceeds_limits_after_dispatch(0, 0)
     }
 
     /// Drops the first ready message, or else the oldest scheduled one.
@@ -225,7 +221,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the messages and bytes that count towards the limits. The pending dead letters of a
     /// drop-head queue do not count, because they were dropped to satisfy the limit. At-most-once
     /// dead letters count only when they pile up.
-    fn limited_size(&self) -> (u64, u64) {
+    pub(super) fn limited_size(&self) -> (u64, u64) {
         let ready = self.amounts.ready;
         match self.rules.kind {
             QueueKind::Classic => {

@@ -23,7 +23,8 @@ pub(super) enum OverflowAction {
     DropHead,
     /// New messages are refused. The flag says whether they are also dead-lettered.
     Refuse { dead_letter: bool },
-    /// The machine does nothing. The driver blocks publishers or moves messages to disk.
+    /// The machine does nothing. The driver blocks publishers, moves messages to disk or has a
+    /// `SourceLimit`.
     Nothing,
 }
 
@@ -65,6 +66,7 @@ pub(super) struct QueueRules {
 impl QueueRules {
     pub(super) fn new(kind: QueueKind, settings: &QueueSettings) -> Self {
         let at_limit = match (settings.overflow, kind) {
+            _ if settings.drops_by_source => OverflowAction::Nothing,
             (Overflow::DropHead, _)
             | (Overflow::RejectPublishDlx, QueueKind::Quorum | QueueKind::Stream) => {
                 OverflowAction::DropHead
@@ -100,9 +102,7 @@ impl QueueRules {
                 QueueKind::Quorum | QueueKind::Stream => QUORUM_PRIORITY_MAX,
             },
             max_length: settings.max_length.unwrap_or(u64::MAX),
-            max_bytes: settings.max_length_bytes.map_or(u64::MAX, |bytes| {
-                bytes.saturating_add(settings.margin_bytes)
-            }),
+            max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
             ttl_ms: settings.message_ttl_ms.unwrap_or(NO_LIMIT),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,

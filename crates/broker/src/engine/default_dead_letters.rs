@@ -114,6 +114,13 @@ impl Engine {
         let Some(target) = self.default_queue_of(&source.vhost) else {
             return (self.waiting_dead_letters).add(source.id, job.entry, Timestamp::default());
         };
+        if self.is_reading_sources(&target) {
+            return (self.waiting_dead_letters).add(
+                source.id,
+                job.entry,
+                clock::now() + RETRY_DELAY,
+            );
+        }
         let Some(letter) = DeadLetter::with_any_headers(source, job) else {
             return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
         };
@@ -136,6 +143,18 @@ impl Engine {
             .id;
         drop(metadata);
         self.context.queue(id)
+    }
+
+    /// Returns whether a queue knows so few of its sources that it might take a new message for the
+    /// largest one. A scan is then due.
+    fn is_reading_sources(&self, target: &Queue) -> bool {
+        let limits = self.metadata.read().defaults().default_dead_letter_queues;
+        target.is_default_dead_letter_queue
+            && self.context.leads(target.driver)
+            && target
+                .unread_source_bytes()
+                .min(target.counts().ready_bytes)
+                > limits.queue_bytes_max() / 2
     }
 
     /// Returns whether a message would displace all others and then be dropped itself.

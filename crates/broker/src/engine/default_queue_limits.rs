@@ -1,18 +1,16 @@
-//! Keeps the default dead-letter queues within their sizes, and measures what clients have published
-//! to them for the disk limits.
+//! Keeps the default dead-letter queues within their total size, and measures what clients have
+//! published to them for the disk limits. Each queue keeps its own size (`queue::source_limit`).
 //!
-//! Both need the source of each message, which only the message records. A *scan* reads it on the
-//! queue's leader, on a blocking thread and without the queue's lock. It takes from the previous scan
-//! what that has read. Nothing is stored, so after a restart or a failover the first scan reads all.
-//! Meanwhile the queue is bounded by its size plus `QueueSettings::margin_bytes`.
+//! All of that needs the source of each message, which only the message records. A *scan* reads the
+//! sources that a queue does not know, as after a restart, on a blocking thread and without the
+//! queue's lock. Every replica does so once it is half full, so that a new leader knows them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use amqp::Properties;
 use broker_core::dead_letter::{Source, SourceIndex};
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, EntryState, QueueCounts};
+use broker_core::queue::{EntryId, QueueCounts};
 use parking_lot::Mutex;
 use storage::SegmentBuffer;
 use tokio::task::JoinHandle;
@@ -20,23 +18,23 @@ use tokio::task::JoinHandle;
 use super::Engine;
 use crate::format::message_ref::MessageRef;
 use crate::queue::Queue;
+use crate::queue::source_limit::source_of;
 use crate::resources::disk_limits::DiskScope;
 
-/// The most messages that are listed or dropped while a queue is locked once.
+/// The most messages that are listed while a queue is locked once.
 const SLICE: usize = 1_024;
 
 /// The scans of the default dead-letter queues that this node leads.
 #[derive(Default)]
 pub(super) struct DefaultQueueScans {
-    latest: Mutex<BTreeMap<QueueId, Arc<Scan>>>,
+    latest: Mutex<BTreeMap<QueueId, Scan>>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 struct Scan {
     /// The result of [`status_of`] when the scan began.
     status: (u64, QueueCounts),
-    sources: SourceIndex,
     published_bytes: u64,
 }
 
@@ -44,13 +42,11 @@ struct Scan {
 struct Listed {
     id: u64,
     content: MessageRef,
-    /// The bytes that the size limit counts. `None` if a consumer has the message.
-    waiting_bytes: Option<u64>,
 }
 
 impl DefaultQueueScans {
-    fn of(&self, queue: QueueId) -> Option<Arc<Scan>> {
-        self.latest.lock().get(&queue).cloned()
+    fn of(&self, queue: QueueId) -> Option<Scan> {
+        self.latest.lock().get(&queue).copied()
     }
 
     /// Returns the stored size of a queue's messages that are not dead letters.
@@ -74,38 +70,42 @@ impl Engine {
         let mut queues = Vec::from_iter(ids.into_iter().filter_map(|id| self.context.queue(id)));
         let share = limits.share_of_total(queues.iter().map(|queue| size_of(queue)).collect());
         let bytes_max = limits.queue_bytes_max().min(share.unwrap_or(u64::MAX));
-        queues
-            .retain(|queue| self.context.leads(queue.driver) && status_of(queue).1.messages() > 0);
-        // The queues are in the order of their ids.
-        let is_listed = |id: &QueueId| queues.binary_search_by_key(id, |queue| queue.id).is_ok();
+        queues.retain(|queue| status_of(queue).1.messages() > 0);
+        let is_led = |id: &QueueId| {
+            // The queues are in the order of their ids.
+            let found = queues.binary_search_by_key(id, |queue| queue.id);
+            found.is_ok_and(|at| self.context.leads(queues[at].driver))
+        };
         self.default_queue_scans
             .latest
             .lock()
-            .retain(|id, _| is_listed(id));
-        queues.retain(|queue| self.needs_scan(queue, bytes_max));
+            .retain(|id, _| is_led(id));
+        queues.retain(|queue| waiting_bytes(queue) > bytes_max / 2 || self.needs_measuring(queue));
         if queues.is_empty() {
             return;
         }
         let engine = Arc::clone(self);
         *task = Some(tokio::task::spawn_blocking(move || {
             for queue in queues {
-                let scan = Arc::new(engine.scan_default_queue(&queue));
-                engine.drop_from_largest_sources(&queue, &scan.sources, bytes_max);
-                engine
-                    .default_queue_scans
-                    .latest
-                    .lock()
-                    .insert(queue.id, scan);
+                if queue.unread_source_bytes() > 0 || engine.needs_measuring(&queue) {
+                    engine.scan_default_queue(&queue);
+                }
+                let mut has_excess = waiting_bytes(&queue) > bytes_max;
+                while has_excess {
+                    has_excess = engine.with_queue(&queue, |deferred| {
+                        queue.drop_above(&engine.context, bytes_max, deferred)
+                    });
+                }
             }
         }));
     }
 
-    /// Returns whether a queue is too large, or has changed while a disk limit is near.
-    fn needs_scan(&self, queue: &Queue, bytes_max: u64) -> bool {
-        let status = status_of(queue);
-        if status.1.ready_bytes + status.1.delayed_bytes > bytes_max {
-            return true;
+    /// Returns whether a queue that this node leads has changed while a disk limit is near.
+    fn needs_measuring(&self, queue: &Queue) -> bool {
+        if self.context.is_remote(queue) {
+            return false;
         }
+        let status = status_of(queue);
         let disk = self.context.flow.disk.status();
         let scopes = [DiskScope::Store, DiskScope::Vhost(queue.vhost.clone())];
         let latest = self.default_queue_scans.of(queue.id);
@@ -113,8 +113,11 @@ impl Engine {
             && latest.is_none_or(|scan| scan.status != status)
     }
 
-    fn scan_default_queue(&self, queue: &Queue) -> Scan {
-        let previous = self.default_queue_scans.of(queue.id).unwrap_or_default();
+    fn scan_default_queue(&self, queue: &Queue) {
+        let previous = queue
+            .with_sources(|limit, _| limit.index().clone())
+            .unwrap_or_default();
+        let mut sources = SourceIndex::default();
         let mut scan = Scan {
             status: status_of(queue),
             ..Scan::default()
@@ -122,13 +125,12 @@ impl Engine {
         let mut ahead = None;
         // Arrivals must not prolong the scan.
         for message in messages_of(queue).take(queue.counts().messages() as usize) {
-            let known = previous.sources.source_of(message.id);
+            let known = previous.source_of(message.id);
             let source = known
-                .filter(|source| *source != Source::UNREADABLE)
+                .filter(|source| ![Source::UNREAD, Source::UNREADABLE].contains(source))
                 .or_else(|| self.read_source(queue, &message.content, &mut ahead))
                 .unwrap_or(Source::UNREADABLE);
-            scan.sources
-                .push(message.id, source, message.waiting_bytes.unwrap_or(0));
+            sources.push(message.id, source);
             if source == Source::PUBLISHERS {
                 scan.published_bytes += match message.content.segment_location() {
                     Some((_, location)) => u64::from(location.len),
@@ -136,7 +138,15 @@ impl Engine {
                 };
             }
         }
-        scan
+        if queue.unread_source_bytes() > 0 {
+            queue.with_sources(|limit, machine| limit.recount(machine, &sources));
+        }
+        if self.context.leads(queue.driver) {
+            self.default_queue_scans
+                .latest
+                .lock()
+                .insert(queue.id, scan);
+        }
     }
 
     fn read_source(
@@ -152,26 +162,14 @@ impl Engine {
             }
             None => self.context.load_blob(queue.store(), content)?,
         };
-        let blob = loaded.blob()?;
-        Some(Source::of(
-            Properties::trusted(blob.properties),
-            blob.dead_lettered,
-        ))
+        Some(source_of(&loaded))
     }
+}
 
-    fn drop_from_largest_sources(&self, queue: &Arc<Queue>, sources: &SourceIndex, bytes_max: u64) {
-        let waiting = messages_of(queue).filter_map(|own| Some((own.id, own.waiting_bytes?)));
-        let mut excess = sources.excess(bytes_max, waiting).map(EntryId).fuse();
-        loop {
-            let entries = Vec::from_iter(excess.by_ref().take(SLICE));
-            if entries.is_empty() {
-                return;
-            }
-            self.with_queue(queue, |deferred| {
-                queue.drop_above(&self.context, bytes_max, &entries, deferred)
-            });
-        }
-    }
+/// Returns the bytes that a queue's size limit counts.
+fn waiting_bytes(queue: &Queue) -> u64 {
+    let (_, counts) = status_of(queue);
+    counts.ready_bytes + counts.delayed_bytes
 }
 
 /// Returns the number of messages that have entered a queue, and its counts, without loading it.
@@ -186,14 +184,14 @@ fn messages_of(queue: &Queue) -> impl Iterator<Item = Listed> {
     let mut next = EntryId(0);
     let slices = std::iter::from_fn(move || {
         let slice: Vec<Listed> = queue.with_state(|state| {
-            let listed = state.machine.live_from(next).take(SLICE).map(|entry| {
-                let is_waiting = !matches!(entry.state, EntryState::Unacked { .. });
-                Listed {
+            let listed = state
+                .machine
+                .live_from(next)
+                .take(SLICE)
+                .map(|entry| Listed {
                     id: entry.id.0,
-                    waiting_bytes: is_waiting.then_some(u64::from(entry.bytes)),
                     content: entry.content.into_owned(),
-                }
-            });
+                });
             Vec::from_iter(listed)
         })?;
         next = EntryId(slice.last()?.id + 1);

@@ -32,21 +32,6 @@ impl Queue {
         }
     }
 
-    /// Drops these messages in order, while the waiting ones have more than `bytes_max`.
-    pub(crate) fn drop_above(
-        self: &Arc<Self>,
-        context: &QueueContext,
-        bytes_max: u64,
-        entries: &[EntryId],
-        deferred: &mut Deferred,
-    ) {
-        self.with_machine(context, deferred, |machine, _, effects| {
-            for id in entries {
-                machine.drop_above(bytes_max, *id, effects);
-            }
-        });
-    }
-
     /// Marks the queue as deleted, drops its messages and cancels its consumers.
     pub(crate) fn close(self: &Arc<Self>, context: &QueueContext) {
         context.stats.removals.parked.lock().remove(&self.id);

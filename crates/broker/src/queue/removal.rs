@@ -4,12 +4,13 @@
 //! counts what enters and what is present, so a path that skipped it would break the
 //! [`MessageBalance`]. A queue's counts begin when this node starts to lead it.
 
-use broker_core::queue::{EntryId, MessageBalance, RemovalCounts, RemovalReason};
+use broker_core::queue::{EntryId, MessageBalance, RemovalCounts, RemovalReason, SourceLimit};
 
 use super::context::QueueContext;
 use super::observer::QueueEvent;
 use super::{Queue, QueueState};
 use crate::base::clock;
+use crate::format::message_ref::MessageRef;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::removals::DroppedMessages;
 
@@ -22,6 +23,8 @@ pub(crate) struct QueueRemovals {
     /// Messages that the queue still has, and that its deletion must not count again.
     pub(super) counted_before_deletion: u64,
     pub(crate) deaths: QueueDeaths,
+    /// Chooses what a default dead-letter queue drops.
+    pub(super) sources: Option<Box<SourceLimit<MessageRef>>>,
 }
 
 impl QueueState {

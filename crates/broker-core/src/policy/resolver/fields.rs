@@ -74,7 +74,7 @@ impl Resolver<'_> {
             max_length: self.number(rows::MAX_LENGTH),
             max_length_bytes: self.number(rows::MAX_LENGTH_BYTES),
             max_age_ms: None,
-            margin_bytes: 0,
+            drops_by_source: false,
             segment_bytes: None,
             overflow: self.overflow(),
             dead_letter_exchange: self.word(rows::DEAD_LETTER_EXCHANGE, |name| {
