@@ -45,6 +45,7 @@ pub mod secrets;
 pub mod setting_table;
 pub mod settings;
 mod settlement;
+mod shares;
 pub mod shortening;
 pub mod spelling;
 pub mod stream;

@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::settings::{QueueKind, QueueSettings, QuorumDefaults};
+use crate::shares::max_min_share;
 
 /// The name of the default dead-letter queue.
 pub const DEFAULT_DEAD_LETTER_QUEUE: &str = "sluicemq.dead-letters";
@@ -54,23 +55,10 @@ impl DefaultQueueLimits {
 
     /// Returns the size that the largest queues must be cut to, if queues of these sizes exceed the
     /// total. Cutting the largest keeps one virtual host from displacing another's messages.
-    pub fn share_of_total(&self, sizes: Vec<u64>) -> Option<u64> {
-        fair_share(self.total_max_bytes, sizes)
+    pub fn share_of_total(&self, mut sizes: Vec<u64>) -> Option<u64> {
+        let share = max_min_share(self.total_max_bytes, &mut sizes);
+        sizes.iter().any(|size| *size > share).then_some(share)
     }
-}
-
-/// Returns what the largest of `sizes` must be cut to, if their sum exceeds `total`.
-pub(super) fn fair_share(total: u64, mut sizes: Vec<u64>) -> Option<u64> {
-    sizes.sort_unstable();
-    let (mut left, count) = (total, sizes.len());
-    for (smaller, size) in sizes.into_iter().enumerate() {
-        let share = left / (count - smaller) as u64;
-        if size > share {
-            return Some(share);
-        }
-        left -= size;
-    }
-    None
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The share of a memory limit that remembered deduplication keys may take. No consumer can free
 //! them, so they must never be what blocks publishers.
 
+use crate::shares::max_min_share;
+
 /// The keys may take a limit divided by this.
 const SHARE_DIVISOR: u64 = 4;
 
@@ -10,20 +12,9 @@ const KEY_BYTES: u64 = 64;
 /// Returns the most keys that one queue may remember under a limit that it shares with others.
 /// `remembered` has the present number of each queue. What the smaller ones leave goes to the larger.
 pub fn remembered_keys_max(limit_bytes: Option<u64>, remembered: &mut [u64]) -> u64 {
-    let Some(limit_bytes) = limit_bytes else {
-        return u64::MAX;
-    };
-    let mut left = limit_bytes / SHARE_DIVISOR / KEY_BYTES;
-    let mut queues = remembered.len().max(1) as u64;
-    remembered.sort_unstable();
-    for keys in remembered.iter().copied() {
-        if queues == 1 || keys > left / queues {
-            break;
-        }
-        left -= keys;
-        queues -= 1;
-    }
-    left / queues
+    limit_bytes.map_or(u64::MAX, |bytes| {
+        max_min_share(bytes / SHARE_DIVISOR / KEY_BYTES, remembered)
+    })
 }
 
 #[cfg(test)]
