@@ -627,7 +627,7 @@ impl Queue {
         self.mark_stats_changed(context, state);
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
-        if state.machine.remembered_keys() > 0 {
+        if state.machine.take_key_share_request() {
             context.queues_with_keys.lock().insert(self.id);
         }
         let index_bytes = state.machine.index_bytes();

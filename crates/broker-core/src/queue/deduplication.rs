@@ -286,10 +286,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.keys().map_or(0, |keys| keys.remembered.len() as u64)
     }
 
+    /// Returns whether the queue remembers keys, but only once until its share is set again.
+    #[inline]
+    pub fn take_key_share_request(&mut self) -> bool {
+        self.remembered_keys() > 0
+            && self
+                .keys_mut()
+                .is_some_and(|keys| !std::mem::replace(&mut keys.has_requested_share, true))
+    }
+
     /// Limits the remembered keys to the queue's share of the memory of its vhost and its node.
     pub fn set_key_share(&mut self, keys_max: u64) {
         if let Some(keys) = self.keys_mut() {
             keys.set_pool_share(keys_max);
+            keys.has_requested_share = false;
         }
     }
 

@@ -48,6 +48,8 @@ pub(super) struct KeyIndex {
     pub(super) own_share: u64,
     /// The most that the limits of its vhost and its node allow.
     pool_share: u64,
+    /// Whether the driver has been asked for that share since it last set it.
+    pub(super) has_requested_share: bool,
     /// The latest time seen. On a follower, that is the arrival of the last message.
     now: Timestamp,
 }
@@ -70,6 +72,7 @@ impl KeyIndex {
             overflowed: 0,
             is_reset: true,
             own_share: u64::MAX,
+            has_requested_share: false,
             pool_share: u64::MAX,
             now: Timestamp::default(),
         }

@@ -30,8 +30,11 @@ impl Engine {
             // A queue without any key would leave the list, and never get a larger share.
             let share = share.min(node_share).max(1);
             for (queue, keys) in queues {
-                queue.with_state_unloaded(|state| state.machine.set_key_share(share));
-                if keys > 0 {
+                let has_keys = queue.with_state_unloaded(|state| {
+                    state.machine.set_key_share(share);
+                    state.machine.take_key_share_request()
+                });
+                if has_keys == Some(true) {
                     context.queues_with_keys.lock().insert(queue.id);
                 }
                 if keys > share {
