@@ -19,6 +19,9 @@ use crate::base::clock;
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often memory is checked while publishers are slowed for a page-out.
 const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// A check for paging can visit every queue. Between ticks, checks are therefore a millisecond apart
+/// for each this many queues. A node with more queues has more memory, which takes longer to fill.
+const QUEUES_PER_PAUSE_MS: u64 = 1_000;
 
 /// Why the monitor has woken.
 enum Wakeup {
@@ -44,6 +47,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
         return;
     };
     let mut is_throttling = false;
+    let mut paging_checked_at = tokio::time::Instant::now();
     loop {
         let wakeup = tokio::select! {
             biased;
@@ -62,12 +66,17 @@ pub(crate) async fn run(engine: Weak<Engine>) {
                 engine
                     .context
                     .over_all_queues(|| engine.tick_flow_control());
+                paging_checked_at = tokio::time::Instant::now();
             }
             Wakeup::StepStored => {
                 engine.context.flow.alarms.check_memory();
-                engine
-                    .context
-                    .over_all_queues(|| engine.page_out_near_watermark(0));
+                let pause_ms = engine.context.queues.len() as u64 / QUEUES_PER_PAUSE_MS;
+                if paging_checked_at.elapsed() >= Duration::from_millis(pause_ms) {
+                    engine
+                        .context
+                        .over_all_queues(|| engine.page_out_near_watermark(0));
+                    paging_checked_at = tokio::time::Instant::now();
+                }
             }
             Wakeup::DiskCheckDue => engine
                 .context
