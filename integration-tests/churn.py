@@ -6,6 +6,9 @@
 A round has two connections, an exchange, and an exclusive, an auto-delete and a quorum queue, each
 with a binding, a consumer and a message. Some rounds add a direct reply, a virtual host with a user
 and a policy, a failed login, or HTTP requests. No name is used twice. The defaults take two hours.
+
+The audit trail is filled first. The history of statistics grows for an hour, so only the growth
+after that is a leak.
 """
 
 import argparse
@@ -32,6 +35,8 @@ DIRECT_REPLIES = "amq.rabbitmq.reply-to"
 QUEUE_FLAGS = (amqp.EXCLUSIVE, amqp.DURABLE | amqp.AUTO_DELETE, amqp.DURABLE)
 # Has no common factor with the number of nodes, so that each node gets each kind of round.
 CYCLE_ROUNDS = 20
+# The records that a node keeps of each category.
+AUDIT_RECORDS = 1000
 
 
 async def messaging(nodes: Sequence[Node], name: str, *login: str) -> None:
@@ -100,6 +105,13 @@ async def one_round(nodes: Sequence[Node], number: int) -> None:
         await addition(nodes, f"addition-{number}")
 
 
+async def fill_audit_trail(node: Node, number: int) -> None:
+    """Add a record to each category that the rounds would take many hours to fill."""
+    await node.put("users/filler", {"password": "guest", "tags": f"tag-{number}"})
+    await node.put("policies/%2F/filler", {"pattern": "^$", "definition": {"max-length": number}})
+    await failed_login([node], f"filler-{number}")
+
+
 def summary(samples: Sequence[Sequence[float]]) -> str:
     """Describe the MiB that each node had after each round."""
     half = samples[len(samples) // 2 :]
@@ -110,12 +122,14 @@ def summary(samples: Sequence[Sequence[float]]) -> str:
 
 
 async def churn(options: argparse.Namespace, name: str, nodes: Sequence[Node]) -> None:
+    for number in range(NODES * AUDIT_RECORDS):
+        await asyncio.wait_for(fill_audit_trail(nodes[number % NODES], number), options.timeout)
     samples: list[list[float]] = []
     began, reports, failures = time.monotonic(), 0, 0
     for number in range(1, options.rounds + 1):
         try:
             await asyncio.wait_for(one_round(nodes, number), options.timeout)
-        except (BenchmarkError, TimeoutError, asyncio.IncompleteReadError) as error:
+        except (BenchmarkError, OSError, asyncio.IncompleteReadError) as error:
             failures += 1
             print(f"{name}, round {number} failed and may leave objects: {error!r}", flush=True)
         await asyncio.sleep(began + number / options.rate - time.monotonic())
