@@ -108,14 +108,14 @@ pub(super) fn matches(
             return false;
         }
     }
-    filter.headers.iter().all(|(name, wanted)| {
-        let header = properties.header(name);
-        let header = header.map(|value| {
-            let table: amqp::Table = [(name.as_str(), value)].into_iter().collect();
-            render::table(&table)[name].take()
-        });
-        header.as_ref() == Some(wanted)
-    })
+    let mut headers = filter.headers.iter();
+    headers.all(|(name, wanted)| header_as_json(properties, name).as_ref() == Some(wanted))
+}
+
+/// Returns the value of a header as the API shows it.
+pub(super) fn header_as_json(properties: &Properties<'_>, name: &str) -> Option<serde_json::Value> {
+    let table: amqp::Table = [(name, properties.header(name)?)].into_iter().collect();
+    Some(render::table(&table)[name].take())
 }
 
 /// Parses a filter from the query parameters that are named like its fields, and any number of
