@@ -16,6 +16,7 @@ pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod federation;
+pub(crate) mod find;
 pub(crate) mod health;
 pub(crate) mod list;
 pub(crate) mod messages;

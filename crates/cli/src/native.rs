@@ -11,8 +11,8 @@ use crate::arguments::GlobalOptions;
 use crate::command_context::CommandContext;
 use crate::commands::{
     audit, auth, backup, bind, close, cluster, context, declare, definitions, delete, dev, discard,
-    disk, doctor, events, federation, health, list, messages, migrate, policy, publisher, purge,
-    queue, redrive, route, scrub, shovel, show, status, top, wait,
+    disk, doctor, events, federation, find, health, list, messages, migrate, policy, publisher,
+    purge, queue, redrive, route, scrub, shovel, show, status, top, wait,
 };
 use crate::failure::Result;
 use crate::output::Format;
@@ -69,6 +69,8 @@ pub(crate) enum Command {
     Consume(messages::Consume),
     /// Show messages without delivering them or changing their delivery count.
     Peek(messages::Peek),
+    /// Find a message by an id or a header, or see what became of it.
+    Find(find::Find),
     /// Move messages to another queue or exchange.
     Move(redrive::Move),
     /// Send dead-lettered messages back to where they came from.
@@ -168,6 +170,7 @@ pub(crate) fn execute(arguments: Arguments) -> Result<()> {
         Command::Get(get) => get.run(context),
         Command::Consume(consume) => consume.run(context),
         Command::Peek(peek) => peek.run(context),
+        Command::Find(find) => find.run(context),
         Command::Move(moved) => moved.run(context),
         Command::Redrive(redrive) => redrive.run(context),
         Command::Discard(discard) => discard.run(context),

@@ -40,6 +40,7 @@ mod replica_group;
 mod risk;
 #[doc(hidden)]
 pub mod risk_checks;
+mod search;
 mod stream;
 pub mod text;
 mod topology;
@@ -101,6 +102,7 @@ pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};
 pub use risk::{Diagnosis, Risk};
+pub use search::{FoundMessage, FoundRemoval, SearchGap, SearchReport};
 pub use stream::NamedOffset;
 pub use topology::{Binding, Exchange, Queue, QueueCountsOnly, QueueFigures};
 pub use usage::{NodeUsage, Usage, VhostUsage};

@@ -20,6 +20,7 @@ import { overviewPage, problemsPage } from './pages/overview.js';
 import { newPolicyPage, policiesPage, policyPage } from './pages/policies.js';
 import { queuePage } from './pages/queue.js';
 import { queuesPage } from './pages/queues.js';
+import { searchPage } from './pages/search.js';
 import { permissionsPage, userPage, usersPage } from './pages/users.js';
 import { vhostPage } from './pages/vhost.js';
 import { may } from './session.js';
@@ -69,6 +70,8 @@ const ROUTES = [
   ['channels', 'channels', channelsPage],
   ['channels/*', 'channels', channelPage],
   ['consumers', 'consumers', consumersPage],
+  ['search', 'search', searchPage],
+  ['search/*/*', 'search', searchPage],
   ['nodes', 'nodes', clusterPage],
   ['cluster-name', 'nodes', clusterPage],
   ['nodes/*', 'nodes', nodePage],

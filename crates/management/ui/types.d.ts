@@ -324,6 +324,37 @@ export interface QueuedMessage {
   message?: Message;
   death?: Death;
 }
+export interface FoundMessage {
+  object: string;
+  name: string;
+  state: string;
+  text: string;
+  details: QueuedMessage;
+}
+export interface FoundRemoval {
+  object: string;
+  name: string;
+  certain: boolean;
+  time: number;
+  correlation_id: string | null;
+  routing_key: string | null;
+  destinations: string[];
+}
+export interface SearchGap {
+  text: string;
+  count: number;
+  names: string[];
+}
+export interface SearchReport {
+  messages: FoundMessage[];
+  removals: FoundRemoval[];
+  removals_since?: number;
+  not_covered: SearchGap[];
+  messages_examined: number;
+  queues_done: number;
+  queues_total: number;
+  cursor?: string;
+}
 export interface DeathGroup {
   reason: string;
   queue: string;

@@ -474,6 +474,12 @@ impl Groups {
         self.max_in_progress == Some(1) && self.key_of(place).is_some_and(|key| key != BACKLOG_KEY)
     }
 
+    /// Returns whether this message's group is at its limit and has ready messages.
+    pub(super) fn is_blocked(&self, place: TablePosition) -> bool {
+        self.slot_of(place)
+            .is_some_and(|slot| self.slab[slot as usize].is_blocked)
+    }
+
     pub(super) fn is_any_too_long(&self) -> bool {
         self.too_long > 0
     }

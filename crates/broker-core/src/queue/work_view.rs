@@ -106,6 +106,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         counts.collect()
     }
 
+    /// Returns whether a message belongs to a group that is at its limit and has ready messages.
+    pub fn is_in_blocked_group(&self, id: EntryId) -> bool {
+        let found = self.groups().zip(self.table.look_up(id));
+        found.is_some_and(|(groups, place)| groups.is_blocked(place))
+    }
+
     /// Returns the oldest message that is not waiting for its delivery time. Beside scheduled messages,
     /// only the next ready ones and each consumer's first unacked one are considered.
     pub fn oldest_unscheduled(&self) -> Option<EntryId> {

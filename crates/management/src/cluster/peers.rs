@@ -14,6 +14,7 @@ mod node_action;
 mod problem_filter;
 pub(crate) mod queries;
 mod queue_operation;
+mod scan_request;
 mod traffic_selection;
 
 use std::time::Duration;
@@ -35,6 +36,7 @@ pub(crate) use consumer_filter::ConsumerFilter;
 pub(crate) use node_action::NodeAction;
 pub(crate) use problem_filter::ProblemFilter;
 pub(crate) use queue_operation::{QueueOperation, QueueOperationKind};
+pub(crate) use scan_request::{ScanPosition, ScanRequest, SearchCriteria};
 pub(crate) use traffic_selection::TrafficSelection;
 
 /// A query to another node, with the type of its reply.
@@ -74,6 +76,8 @@ pub(crate) enum PeerQuery {
     Queue(QueueId),
     QueueOwners(Vec<QueueId>),
     DelayedPage(QueueId),
+    Scan(Box<ScanRequest>),
+    ParkedQueues,
     Memory,
     MemoryTree,
     Disk(usize),

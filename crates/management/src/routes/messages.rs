@@ -1,5 +1,5 @@
 //! Routes for publishing and getting individual messages, intended for troubleshooting. Submodules
-//! add peeking, moving, and views of dead letters and delayed messages.
+//! add peeking, searching, moving, and views of dead letters and delayed messages.
 
 mod browse;
 mod death;
@@ -12,6 +12,7 @@ mod groups;
 mod move_messages;
 mod peek;
 mod properties;
+pub(crate) mod search;
 mod selection;
 
 use axum::Json;
@@ -43,6 +44,7 @@ pub(super) fn paths() -> RouteTable {
         .merge(delayed::paths())
         .merge(discard::paths())
         .merge(groups::paths())
+        .merge(search::paths())
         .route(
             "/exchanges/{vhost}/{exchange}/publish",
             post(publish)

@@ -88,6 +88,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "pages/policies.js": SCRIPT,
     "pages/queue.js": SCRIPT,
     "pages/queues.js": SCRIPT,
+    "pages/search.js": SCRIPT,
     "pages/stream.js": SCRIPT,
     "pages/users.js": SCRIPT,
     "pages/vhost.js": SCRIPT,

@@ -17,6 +17,7 @@ use crate::memory::breakdown::breakdown;
 use crate::memory::tree::memory_tree;
 use crate::routes;
 use crate::routes::consumers::ConsumersQuery;
+use crate::routes::messages::search::scan::{ScanQuery, scan_locally};
 use crate::routes::queue_reports::{OwnersQuery, QueueQuery};
 use crate::state::{Api, WeakApi};
 
@@ -148,6 +149,10 @@ fn handle_blocking(
         PeerQuery::DelayedPage(store) => {
             let page = routes::messages::delayed::local_page(api, store, query).ok()?;
             reply::<queries::DelayedPage>([page])
+        }
+        PeerQuery::Scan(request) => reply::<ScanQuery>(scan_locally(api, &request).ok()?),
+        PeerQuery::ParkedQueues => {
+            reply::<queries::ParkedQueues>(api.broker().queues_with_parked_messages())
         }
         PeerQuery::Memory => reply::<queries::Memory>([breakdown(api)]),
         PeerQuery::MemoryTree => reply::<queries::MemoryTree>([memory_tree(api)]),

@@ -24,6 +24,7 @@ mod previews;
 mod problems;
 mod risks;
 mod route_access;
+mod search;
 mod streams;
 mod support;
 #[path = "../test_broker/mod.rs"]

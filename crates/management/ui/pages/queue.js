@@ -195,7 +195,10 @@ function actionsOf(queue) {
   const verb = queue.state === 'paused' ? 'Resume' : 'Pause';
   const edit = policy ? link('Edit policy', 'policies', vhost, policy) : link('Add a policy', 'new-policy', vhost, name);
   edit.className = 'button';
+  const find = link('Find a message', 'search', vhost, name);
+  find.className = 'button';
   return [
+    find,
     may('policymaker') && edit,
     !isStream(queue) && button(verb, async () => {
       await put(`${own}/${verb.toLowerCase()}`);

@@ -292,6 +292,17 @@ impl Query for DelayedPage {
     }
 }
 
+/// Asks for the queues for which the node's blocked publishers have parked messages.
+pub(crate) struct ParkedQueues;
+
+impl Query for ParkedQueues {
+    type Reply = Vec<QueueId>;
+
+    fn into_request(self) -> PeerRequest {
+        PeerRequest::new(PeerQuery::ParkedQueues)
+    }
+}
+
 /// Asks for the node's problems that pass the filter.
 pub(crate) struct Problems(pub(crate) ProblemFilter);
 

@@ -89,7 +89,7 @@ fn parse_offset(text: &str, count: usize) -> Option<BrowseFrom> {
 }
 
 /// Returns `None` if the stored message is damaged.
-fn render_message(message: &StreamMessage, truncate: usize) -> Option<QueuedMessage> {
+pub(super) fn render_message(message: &StreamMessage, truncate: usize) -> Option<QueuedMessage> {
     message.with_view(|view| {
         let properties = amqp::Properties::trusted(view.properties);
         QueuedMessage {

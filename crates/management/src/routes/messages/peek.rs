@@ -315,7 +315,7 @@ fn state_name(state: &MessageState) -> &'static str {
     }
 }
 
-fn render_message(
+pub(super) fn render_message(
     message: &broker::admin::QueuedMessage,
     truncate: usize,
     node: &str,

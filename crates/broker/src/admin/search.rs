@@ -1,0 +1,37 @@
+//! What a search for a message needs beyond the listing of a queue.
+
+use broker_core::metadata::QueueId;
+use broker_core::queue::EntryId;
+use cluster::{Capability, NodeId};
+
+use crate::broker::Broker;
+
+impl Broker {
+    /// Returns whether a message belongs to a group that is at its limit and has ready messages.
+    pub fn is_in_blocked_group(&self, queue: QueueId, entry: u64) -> bool {
+        let queue = self.node().context().queue(queue);
+        let is_blocked = queue.and_then(|queue| {
+            queue.with_state(|state| state.machine.is_in_blocked_group(EntryId(entry)))
+        });
+        is_blocked == Some(true)
+    }
+
+    /// Returns the queues for which this node's blocked publishers have parked messages.
+    pub fn queues_with_parked_messages(&self) -> Vec<QueueId> {
+        let context = self.node().context();
+        let mut queues: Vec<QueueId> = context.flow.watched.lock().iter().copied().collect();
+        queues.retain(|id| {
+            self.queue_flow(*id)
+                .is_some_and(|flow| flow.parked_messages > 0)
+        });
+        queues
+    }
+
+    /// Returns whether another node is reachable, and runs a release without the search.
+    pub fn lacks_search(&self, node: u64) -> bool {
+        let (replication, node) = (self.node().replication.as_ref(), NodeId(node));
+        replication.is_some_and(|own| {
+            own.links.is_up(node) && !own.links.supports(node, Capability::Sessions)
+        })
+    }
+}

@@ -1,0 +1,193 @@
+//! The route that finds a message by its ids or headers.
+//!
+//! A search can read a million queues or a deep backlog, so one request does only one *step* of it
+//! and returns a cursor. The broker keeps no state: a client shows progress between the steps, and
+//! stops by not asking again.
+//!
+//! The steps first go through the [`sources`], which their leaders [`scan`], and then through the
+//! [`history`] of the exchanges. Only the node that receives the request checks permissions.
+
+mod coverage;
+mod describe;
+mod history;
+mod request;
+pub(crate) mod scan;
+mod sources;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::Json;
+use axum::extract::State;
+use futures::future::join_all;
+use management_api::SearchReport;
+
+use self::coverage::Gap;
+use self::request::{Cursor, Object, RESULTS_MAX, SEARCH_QUERY, STEP_TIME, Search, SourceKey};
+use self::scan::{ScanEnd, ScanQuery, Scanned};
+use self::sources::{Batch, Source};
+use crate::access::Caller;
+use crate::base::blocking::run_blocking;
+use crate::base::time::now_ms;
+use crate::cluster::peers::{self, ScanPosition, ScanRequest};
+use crate::error::Result;
+use crate::http::list::ListQuery;
+use crate::http::methods::get;
+use crate::http::path_params::Path;
+use crate::routes::RouteTable;
+use crate::state::Api;
+
+/// The results of one node in the order of its sources, or why there are none.
+type NodeScan = Result<std::vec::IntoIter<Scanned>, Gap>;
+
+pub(super) fn paths() -> RouteTable {
+    RouteTable::new().route(
+        "/search/{vhost}",
+        get(step).with_query(SEARCH_QUERY).returns::<SearchReport>(),
+    )
+}
+
+async fn step(
+    caller: Caller,
+    Path(vhost): Path<String>,
+    query: ListQuery,
+    State(api): State<Api>,
+) -> Result<Json<SearchReport>> {
+    let search = Arc::new(Search::parse(api, caller, &vhost, &query)?);
+    let queues_total = search.count_queues()?;
+    if let Some(object) = &search.only {
+        search.authorize(object).await?;
+    }
+    let mut report = match Cursor::parse(&query)? {
+        Cursor::Sources(first, position) => search_sources(search, first, position).await?,
+        Cursor::Exchanges(first) => {
+            let shared = Arc::clone(&search);
+            let mut report = run_blocking(move || history::of_exchanges(&shared, &first)).await?;
+            if report.cursor.is_none() {
+                coverage::add_node_gaps(&search, &mut report).await;
+            }
+            report
+        }
+    };
+    report.queues_total = queues_total;
+    report.time = now_ms();
+    Ok(Json(report))
+}
+
+/// Has the next sources scanned, on all their nodes at once.
+async fn search_sources(
+    search: Arc<Search>,
+    first: SourceKey,
+    position: ScanPosition,
+) -> Result<SearchReport> {
+    let shared = Arc::clone(&search);
+    let is_resumed = position.examined > 0;
+    let batch = run_blocking(move || sources::next_batch(&shared, first, is_resumed)).await?;
+    let mut requests: BTreeMap<Option<u64>, ScanRequest> = BTreeMap::new();
+    for source in &batch.sources {
+        if source.is_readable && !search.criteria.is_empty() {
+            let request = requests.entry(source.node).or_insert_with(|| ScanRequest {
+                criteria: search.criteria.clone(),
+                depth: search.depth,
+                position,
+                queues: Vec::new(),
+            });
+            request.queues.push(source.key.0);
+        }
+    }
+    let (mut nodes, mut pending) = (Vec::new(), Vec::new());
+    for (node, request) in requests {
+        nodes.push(node);
+        pending.push(scan_on(search.api.clone(), node, request));
+    }
+    let outcomes = join_all(pending).await;
+    let mut scans = BTreeMap::new();
+    for (node, outcome) in nodes.into_iter().zip(outcomes) {
+        scans.insert(node, outcome?);
+    }
+    run_blocking(move || Ok(merge(&search, batch, scans))).await
+}
+
+async fn scan_on(api: Api, node: Option<u64>, request: ScanRequest) -> Result<NodeScan> {
+    let Some(node) = node else {
+        let scanned = run_blocking(move || scan::scan_locally(&api, &request)).await?;
+        return Ok(Ok(scanned.into_iter()));
+    };
+    if api.broker().lacks_search(node) {
+        return Ok(Err(Gap::OldNode(api.node_name(node))));
+    }
+    Ok(match peers::ask(&api, node, ScanQuery(request)).await {
+        Ok(scanned) => Ok(scanned.into_iter()),
+        Err(_) => Err(Gap::SilentNode(api.node_name(node))),
+    })
+}
+
+/// Reports the sources in order, up to the first unfinished one. What other nodes have found beyond
+/// it is found again later, so that one position is enough for the cursor.
+fn merge(
+    search: &Search,
+    batch: Batch,
+    mut scans: BTreeMap<Option<u64>, NodeScan>,
+) -> SearchReport {
+    let (mut report, started) = (SearchReport::default(), Instant::now());
+    let mut next = batch.next;
+    for (index, source) in batch.sources.iter().enumerate() {
+        let is_spent = report.results() >= RESULTS_MAX || started.elapsed() >= STEP_TIME;
+        let unfinished = if index > 0 && is_spent {
+            Some(ScanPosition::default())
+        } else {
+            add_source(search, source, scans.get_mut(&source.node), &mut report)
+        };
+        if let Some(position) = unfinished {
+            next = Cursor::Sources(source.key, position);
+            break;
+        }
+        report.queues_done += u64::from(matches!(source.object, Object::Queue(_)));
+    }
+    report.cursor = Some(next.encode());
+    report
+}
+
+/// Adds the results of one source. Returns where to continue if it is unfinished.
+fn add_source(
+    search: &Search,
+    source: &Source,
+    scan: Option<&mut NodeScan>,
+    report: &mut SearchReport,
+) -> Option<ScanPosition> {
+    let object = &source.object;
+    if !source.is_readable {
+        Gap::NoPermission.add_to(report, object);
+        return None;
+    }
+    match scan {
+        None => {}
+        Some(Err(gap)) => gap.add_to(report, object),
+        Some(Ok(results)) => {
+            let Some(scanned) = results.next() else {
+                return Some(ScanPosition::default());
+            };
+            report.messages_examined += scanned.examined;
+            for mut found in scanned.found {
+                (found.object, found.name) = (object.kind().to_owned(), object.name().to_owned());
+                report.messages.push(found);
+            }
+            if scanned.has_unreadable {
+                Gap::Unreadable.add_to(report, object);
+            }
+            match scanned.end {
+                ScanEnd::Complete => {}
+                ScanEnd::Unfinished(position) => return Some(position),
+                ScanEnd::Depth => Gap::Depth(search.depth).add_to(report, object),
+                ScanEnd::NotLeader => Gap::NoLeader.add_to(report, object),
+            }
+        }
+    }
+    // Every node has the history. It is read last, for a message that has left during the scan.
+    if matches!(object, Object::Queue(_)) {
+        let removals = search.api.broker().queue_removals(source.key.0);
+        history::add(search, object, removals, report);
+    }
+    None
+}

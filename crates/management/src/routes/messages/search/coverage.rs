@@ -1,0 +1,103 @@
+//! States what a search has not covered, so that "not found" is never mistaken for "not there".
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use broker_core::metadata::QueueId;
+use futures::future::join_all;
+use management_api::SearchReport;
+use management_api::text::counted;
+
+use super::request::{Object, Search};
+use crate::base::blocking::run_blocking;
+use crate::cluster::peers::{self, queries};
+
+pub(super) enum Gap {
+    NoPermission,
+    SilentNode(String),
+    OldNode(String),
+    NoLeader,
+    Depth(u64),
+    Unreadable,
+    Parked,
+    UnidentifiedRemovals,
+}
+
+impl Gap {
+    pub(super) fn add_to(&self, report: &mut SearchReport, object: impl Display) {
+        let (kind, text) = match self {
+            Self::NoPermission => ("no_permission", "you lack the read permission".to_owned()),
+            Self::SilentNode(node) => (
+                "silent_node",
+                format!("node {node} did not respond; check that it runs"),
+            ),
+            Self::OldNode(node) => (
+                "old_node",
+                format!("node {node} runs a release without the search; upgrade it, or use peek"),
+            ),
+            Self::NoLeader => (
+                "no_leader",
+                "no leader was available; search again later".to_owned(),
+            ),
+            Self::Depth(depth) => (
+                "depth",
+                format!(
+                    "the search ended after {}; raise the depth",
+                    counted(depth, "message")
+                ),
+            ),
+            Self::Unreadable => (
+                "unreadable",
+                "some messages could not be read; see the leader's log".to_owned(),
+            ),
+            Self::Parked => (
+                "parked",
+                "blocked publishers have messages that are not enqueued yet".to_owned(),
+            ),
+            Self::UnidentifiedRemovals => (
+                "unidentified_removals",
+                "some removals lack the ids or headers; search there alone to list them".to_owned(),
+            ),
+        };
+        report.add_gap(kind, text, object.to_string());
+    }
+}
+
+/// Adds what any node can have, whether it leads a queue or not: parked messages, and removals that
+/// this node has not received.
+pub(super) async fn add_node_gaps(search: &Search, report: &mut SearchReport) {
+    const OF_NODE: &str = "its removals and blocked publishers";
+    let (api, broker) = (&search.api, search.api.broker());
+    let (mut names, mut pending) = (Vec::new(), Vec::new());
+    for node in broker.cluster_nodes() {
+        if broker.cluster_node() == Some(node.node) {
+            continue;
+        }
+        if broker.lacks_search(node.node) {
+            Gap::OldNode(node.name).add_to(report, OF_NODE);
+        } else {
+            pending.push(peers::ask(api, node.node, queries::ParkedQueues));
+            names.push(node.name);
+        }
+    }
+    let mut replies = join_all(pending).await;
+    let local = api.clone();
+    replies.push(run_blocking(move || Ok(local.broker().queues_with_parked_messages())).await);
+    names.push(api.node().to_owned());
+
+    let mut parked: BTreeSet<QueueId> = BTreeSet::new();
+    for (name, reply) in names.into_iter().zip(replies) {
+        match reply {
+            Ok(queues) => parked.extend(queues),
+            Err(_) => Gap::SilentNode(name).add_to(report, OF_NODE),
+        }
+    }
+    // A queue's page shows its blocked publishers without the read permission too.
+    let metadata = broker.metadata();
+    for queue in parked.iter().filter_map(|id| metadata.queue_by_id(*id)) {
+        let object = Object::Queue(queue.name.clone());
+        if queue.vhost == search.vhost && search.includes(&object) && !search.criteria.is_empty() {
+            Gap::Parked.add_to(report, object);
+        }
+    }
+}

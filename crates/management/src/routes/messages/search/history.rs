@@ -1,0 +1,100 @@
+//! Searches the removal histories, of which every node has a copy.
+
+use std::time::Instant;
+
+use broker::admin::{Removal, RemovalCause, RemovalHistory};
+use broker_core::ExchangeName;
+use management_api::{FoundRemoval, SearchReport};
+
+use super::coverage::Gap;
+use super::request::{Cursor, Object, RESULTS_MAX, STEP_TIME, Search};
+use crate::error::Result;
+use crate::render;
+
+/// Runs a step over the exchanges, from the name `first` on. Call it on the blocking pool.
+pub(super) fn of_exchanges(search: &Search, first: &str) -> Result<SearchReport> {
+    let broker = search.api.broker();
+    let mut names: Vec<ExchangeName> = match &search.only {
+        Some(Object::Queue(_)) => Vec::new(),
+        Some(Object::Exchange(name)) => vec![name.clone()],
+        None => {
+            let metadata = broker.metadata();
+            let all = metadata.vhost(&search.vhost)?.exchanges();
+            all.map(|exchange| exchange.record().name.clone()).collect()
+        }
+    };
+    names.retain(|name| name.as_str() >= first);
+    names.sort_unstable();
+    let (mut report, started) = (SearchReport::default(), Instant::now());
+    for (index, name) in names.into_iter().enumerate() {
+        if index > 0 && (report.results() >= RESULTS_MAX || started.elapsed() >= STEP_TIME) {
+            report.cursor = Some(Cursor::Exchanges(name.to_string()).encode());
+            break;
+        }
+        let history = broker.exchange_removals(&search.vhost, name.as_str());
+        let object = Object::Exchange(name);
+        if history.removals.is_empty() || search.may_read(&object) {
+            add(search, &object, history, &mut report);
+        } else {
+            Gap::NoPermission.add_to(&mut report, object);
+        }
+    }
+    Ok(report)
+}
+
+/// Adds the entries that match. Those that only may match are listed in the search of one object;
+/// in that of a vhost, they would hide the others.
+pub(super) fn add(
+    search: &Search,
+    object: &Object,
+    history: RemovalHistory,
+    report: &mut SearchReport,
+) {
+    report.removals_since = report.removals_since.max(Some(history.since.0));
+    let (criteria, mut has_omitted) = (&search.criteria, false);
+    for removal in history.removals {
+        let has_ids = criteria.accepts_ids(
+            removal.message_id.as_deref().map(str::as_bytes),
+            removal.correlation_id.as_deref().map(str::as_bytes),
+        );
+        if removal.is_identified && !has_ids {
+            continue;
+        }
+        let is_certain = has_ids && criteria.headers.is_empty();
+        if is_certain || search.only.is_some() {
+            report
+                .removals
+                .push(render_removal(object, removal, is_certain));
+        } else {
+            has_omitted = true;
+        }
+    }
+    if has_omitted {
+        Gap::UnidentifiedRemovals.add_to(report, object);
+    }
+}
+
+fn render_removal(object: &Object, removal: Removal, is_certain: bool) -> FoundRemoval {
+    let text = match removal.cause {
+        RemovalCause::Removed(reason) | RemovalCause::Died(_, reason) => {
+            render::removal_text(reason)
+        }
+        RemovalCause::Unroutable { is_returned: true } => "unroutable, returned to the publisher",
+        RemovalCause::Unroutable { is_returned: false } => "unroutable, dropped",
+    };
+    let mut found = FoundRemoval::default();
+    found.object = object.kind().to_owned();
+    found.name = object.name().to_owned();
+    found.certain = is_certain;
+    found.time = removal.at.0;
+    found.messages = removal.messages;
+    found.reason = removal.cause.name().to_owned();
+    found.text = text.to_owned();
+    found.rule = removal.cause.rule().map(str::to_owned);
+    found.client = removal.client;
+    found.message_id = removal.message_id;
+    found.correlation_id = removal.correlation_id;
+    found.routing_key = removal.routing_key;
+    found.destinations = removal.destinations;
+    found
+}
