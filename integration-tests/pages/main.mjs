@@ -2,11 +2,13 @@
 //
 //   BINARIES_DIR                the directory of sluicemq and sluicectl
 //   SLUICEMQ_TEST_PAGES_NODES   the number of nodes; 1 by default
+//   SLUICEMQ_TEST_PAGES_ONLY    `incidents` runs only the tests of incidents.mjs
 //   SLUICEMQ_TEST_SCREENSHOTS   a directory for screenshots of every page
 //   SLUICEMQ_TEST_CHROMIUM      the browser, if it is not on the PATH
 
 import { startBroker } from './broker.mjs';
 import * as features from './features.mjs';
+import * as incidents from './incidents.mjs';
 import * as links from './links.mjs';
 import * as maintenance from './maintenance.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
@@ -26,12 +28,24 @@ import * as troubleshooting from './troubleshooting.mjs';
  * @typedef {(context: Context) => Promise<void>} Test
  */
 
+/** These need only a login. */
+const INCIDENTS = [
+  incidents.aFloodIsTracedToItsPublisher,
+  incidents.aPoisonMessageIsTracedToItsConsumerAndItsDeadLetterQueue,
+  incidents.anExpiredMessageIsTracedToItsTimeToLive,
+];
+
+const only = process.env.SLUICEMQ_TEST_PAGES_ONLY;
+if (only && only !== 'incidents') {
+  throw new Error(`SLUICEMQ_TEST_PAGES_ONLY is "${only}"; expected "incidents"`);
+}
+
 /**
  * The tests share one broker and one page, and build on each other, so the first failure ends the run.
  * The features come first, because the broker needs some seconds to call a consumer stuck.
  * @type {Test[]}
  */
-const TESTS = [
+const TESTS = only ? [features.loginRefusesAWrongPassword, ...INCIDENTS] : [
   features.loginRefusesAWrongPassword,
   features.hostileNamesAndBodiesStayText,
   features.aQueueIsPausedAndDeletedByKeyboard,
@@ -55,6 +69,7 @@ const TESTS = [
   links.aShovelIsAddedPausedResumedRestartedAndDeleted,
   links.aFailedFederationLinkShowsItsReasonAndNoPassword,
   troubleshooting.aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven,
+  ...INCIDENTS,
   maintenance.theHeaderNamesTheClusterAndChoosesTheVirtualHost,
   maintenance.aBackupIsDownloaded,
   maintenance.aReplicaIsRemovedAndAdded,

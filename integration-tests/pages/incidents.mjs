@@ -1,0 +1,135 @@
+// A flood, a poison message and an expired message are each explained in the browser alone. In a cluster,
+// the browser's node neither leads the queue nor has the clients.
+
+import assert from 'node:assert/strict';
+import { eventually } from './broker.mjs';
+import { amqp } from './packages.mjs';
+import { HOSTILE_NAME } from './scene.mjs';
+
+/** @import { Broker } from './broker.mjs' */
+/** @import { Test } from './main.mjs' */
+/** @import { Operator } from './operator.mjs' */
+
+const FLOOD = 500;
+const HOSTILE_ID = '<img src=x onerror=alert(2)>&queue=+1';
+
+/**
+ * Declares a quorum queue that the last node leads.
+ * @param {Broker} broker
+ * @param {string} queue
+ * @param {Record<string, unknown>} [settings]
+ */
+async function declare({ api, nodes }, queue, settings) {
+  const own = `%2F/${encodeURIComponent(queue)}`;
+  await api('PUT', `queues/${own}`, { durable: true, arguments: { 'x-queue-type': 'quorum', ...settings } });
+  if (nodes.length > 1) {
+    const node = (await api('GET', 'cluster/nodes')).at(-1).name;
+    assert.notEqual(node, (await api('GET', 'overview')).node);
+    await eventually(async () => {
+      await api('POST', `queues/quorum/${own}/leader`, { node });
+      assert.equal((await api('GET', `queues/${own}`)).leader, node);
+    });
+  }
+}
+
+/**
+ * Runs a client with this connection name, which has gone when the browser looks.
+ * @param {Broker} broker
+ * @param {string} name
+ * @param {(channel: import('amqplib').ConfirmChannel) => unknown} work
+ */
+async function runClient({ nodes }, name, work) {
+  const connection = await amqp.connect((nodes[1] ?? nodes[0]).amqp, { noDelay: true, clientProperties: { connection_name: name } });
+  const channel = await connection.createConfirmChannel();
+  await work(channel);
+  await channel.waitForConfirms();
+  await channel.close();
+  await connection.close();
+}
+
+/**
+ * @param {Operator} ui
+ * @param {string} queue
+ */
+async function openQueue(ui, queue) {
+  await ui.goTo('Queues');
+  await ui.follow(queue, queue);
+}
+
+/**
+ * Searches until the summary has this text, because a removal takes a moment to reach the other nodes.
+ * @param {Operator} ui
+ * @param {Record<string, string | number>} values
+ * @param {string} summary
+ */
+async function search(ui, values, summary) {
+  await ui.fill(values);
+  await eventually(async () => {
+    await ui.press('Search');
+    const status = await ui.main.getByText(/^Finished:/).textContent();
+    assert.ok(status.startsWith(`Finished: ${summary}`), status);
+  });
+  assert.equal(await ui.main.locator('img').count(), 0);
+}
+
+/** @type {Test} */
+export async function aFloodIsTracedToItsPublisher({ ui, broker, review }) {
+  await declare(broker, 'imports');
+  await runClient(broker, HOSTILE_NAME, (channel) => {
+    for (let row = 0; row < FLOOD; row += 1) {
+      channel.sendToQueue('imports', Buffer.from('row'));
+    }
+  });
+  await runClient(broker, 'back-office', (channel) => channel.sendToQueue('imports', Buffer.from('urgent'), { headers: { job: '7' } }));
+
+  await openQueue(ui, 'imports');
+  const largest = ui.find('region', /^Main publishers/).locator('tbody tr').first();
+  for (const text of ['guest', HOSTILE_NAME, new RegExp(`^${FLOOD}$`)]) {
+    await ui.sees(text, largest);
+  }
+  await review('incident-flood');
+
+  await ui.follow('Find a message', 'Find a message');
+  await search(ui, { Header: 'job=7', 'Depth per queue': FLOOD }, '0 messages');
+  await ui.sees('raise the depth', ui.find('region', 'Not covered'));
+  await review('incident-flood-search');
+  await search(ui, { 'Depth per queue': '' }, '1 message');
+  await ui.sees('Waits for a consumer');
+}
+
+/** @type {Test} */
+export async function aPoisonMessageIsTracedToItsConsumerAndItsDeadLetterQueue({ ui, broker, review }) {
+  const target = '<img src=x> failed';
+  await declare(broker, target);
+  await declare(broker, 'labels', { 'x-delivery-limit': 1, 'x-dead-letter-exchange': '', 'x-dead-letter-routing-key': target });
+  await runClient(broker, HOSTILE_NAME, async (channel) => {
+    await channel.consume('labels', (message) => channel.reject(message, true), { consumerTag: 'printer' });
+    channel.sendToQueue('labels', Buffer.from('not a label'), { messageId: HOSTILE_ID });
+    await eventually(async () => assert.equal((await channel.checkQueue(target)).messageCount, 1));
+  });
+
+  await ui.goTo('Overview');
+  await ui.goTo('Search', 'Find a message');
+  await search(ui, { 'Message ID': HOSTILE_ID }, '1 message and 1 removal');
+  for (const text of ['labels', HOSTILE_ID, 'delivery-limit', HOSTILE_NAME, target]) {
+    await ui.sees(text, ui.find('region', 'Removed'));
+  }
+  await ui.main.getByText('not a label').click();
+  await ui.sees('printer');
+  await review('incident-poison');
+  await ui.follow(target, target, ui.main.getByRole('article'));
+}
+
+/** @type {Test} */
+export async function anExpiredMessageIsTracedToItsTimeToLive({ ui, broker, review }) {
+  await declare(broker, 'quotes', { 'x-message-ttl': 60 });
+  await runClient(broker, 'pricing', (channel) => channel.sendToQueue('quotes', Buffer.from('9.90'), { correlationId: HOSTILE_ID }));
+
+  await openQueue(ui, 'quotes');
+  await ui.follow('Find a message', 'Find a message');
+  await search(ui, { 'Correlation ID': HOSTILE_ID }, '0 messages and 1 removal');
+  for (const text of [HOSTILE_ID, 'expired', 'message-ttl']) {
+    await ui.sees(text, ui.find('region', 'Removed'));
+  }
+  await review('incident-expired');
+}
