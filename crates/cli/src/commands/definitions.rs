@@ -1,6 +1,7 @@
 //! `sluicectl definitions`: exports and imports definitions, and compares them with a file.
 
 mod comparison;
+mod for_rabbitmq;
 
 use std::fs;
 use std::io::Read;
@@ -24,6 +25,9 @@ pub(crate) enum Definitions {
         /// Output file, or `-` for standard output. Names ending in `.yaml` or `.yml` get YAML.
         #[arg(alias = "file", default_value = "-")]
         file: String,
+        /// Leave out links, and the policy keys and limits that RabbitMQ refuses.
+        #[arg(long)]
+        for_rabbitmq: bool,
     },
     /// Import definitions from a file or standard input.
     Import {
@@ -44,7 +48,11 @@ pub(crate) enum Definitions {
 impl Definitions {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
-            Self::Export { file } => export(context, file),
+            Self::Export {
+                file,
+                for_rabbitmq: true,
+            } => export_for_rabbitmq(context, file),
+            Self::Export { file, .. } => export(context, file),
             Self::Import {
                 file,
                 dry_run: true,
@@ -74,12 +82,23 @@ fn path_below(context: &CommandContext, route: &str) -> String {
 }
 
 pub(crate) fn export(context: &CommandContext, file: &str) -> Result<()> {
-    let definitions = context.client()?.get(&path(context))?;
+    write(context, file, &context.client()?.get(&path(context))?)
+}
+
+fn export_for_rabbitmq(context: &CommandContext, file: &str) -> Result<()> {
+    let mut definitions = context.client()?.get(&path(context))?;
+    for omission in for_rabbitmq::remove_extensions(&mut definitions) {
+        print_error(&format!("left out {omission}"));
+    }
+    write(context, file, &definitions)
+}
+
+fn write(context: &CommandContext, file: &str, definitions: &Value) -> Result<()> {
     let is_yaml = file.ends_with(".yaml")
         || file.ends_with(".yml")
         || (file == "-" && context.format() == Format::Yaml);
     let format = if is_yaml { Format::Yaml } else { Format::Json };
-    let text = crate::output::object(&definitions, format)?;
+    let text = crate::output::object(definitions, format)?;
     if file == "-" {
         print(&text);
         return Ok(());
@@ -87,7 +106,7 @@ pub(crate) fn export(context: &CommandContext, file: &str) -> Result<()> {
     fs::write(file, text).map_err(|error| {
         Failure::new(EX_DATAERR, format!("cannot write {file}")).why(error.to_string())
     })?;
-    context.print_status(format!("{file}: {}", summarize_counts(&definitions)));
+    context.print_status(format!("{file}: {}", summarize_counts(definitions)));
     Ok(())
 }
 
