@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use management_api::{Client, api_path};
 
 use crate::command_context::CommandContext;
-use crate::failure::{Failure, Result, optional};
+use crate::failure::{EX_DATAERR, Failure, Result, is_not_found, optional};
 use crate::object_kinds::ObjectKind;
 use crate::output::count_of;
 use crate::progress;
@@ -18,7 +18,7 @@ pub(crate) enum Close {
     /// Close one connection by name.
     #[command(alias = "connections")]
     Connection {
-        /// Connection name.
+        /// Connection name, or the name that its client has given it.
         name: String,
         #[command(flatten)]
         why: CloseReason,
@@ -59,13 +59,18 @@ impl Close {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         match self {
             Self::Connection { name, why } => {
-                client(context, why.reason.as_deref())?
-                    .delete(&api_path(["connections", name]))
-                    .map_err(|error| {
-                        Failure::from(error)
-                            .while_doing(&format!("close connection '{name}'"))
-                            .next_step("sluicectl list connections")
-                    })?;
+                let client = client(context, why.reason.as_deref())?;
+                let mut closed = client.delete(&api_path(["connections", name]));
+                if closed.as_ref().is_err_and(is_not_found)
+                    && let Some(found) = connection_of_client(context, name)?
+                {
+                    closed = client.delete(&api_path(["connections", found.as_str()]));
+                }
+                closed.map_err(|error| {
+                    Failure::from(error)
+                        .while_doing(&format!("close connection '{name}'"))
+                        .next_step("sluicectl list connections")
+                })?;
                 context.print_status(format!("connection '{name}': closed"));
             }
             Self::User { user, why } => {
@@ -84,6 +89,25 @@ impl Close {
         }
         Ok(())
     }
+}
+
+/// Returns the connection that its client has given this name. The instances of an application often
+/// share a name, and closing healthy ones would delete their exclusive queues, so several are refused.
+fn connection_of_client(context: &CommandContext, client_name: &str) -> Result<Option<String>> {
+    let path = ObjectKind::Connections.list_path(context.explicit_vhost(), "");
+    let list = context.client()?.get(&path)?;
+    let mut names: Vec<String> = elements(&list)
+        .iter()
+        .filter(|row| row["user_provided_name"] == client_name)
+        .filter_map(|row| row["name"].as_str().map(str::to_owned))
+        .collect();
+    if names.len() <= 1 {
+        return Ok(names.pop());
+    }
+    let what = format!("{} connections have the name '{client_name}'", names.len());
+    Err(Failure::new(EX_DATAERR, what)
+        .why_each(names)
+        .next_step("close one by its addresses; sluicectl list consumers shows what each holds"))
 }
 
 /// Which connections to close, and how quickly. The default is all of them at once.
