@@ -40,6 +40,8 @@ pub struct Problem {
     /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,
     /// `poison-loop`, `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`.
     /// For a delayed exchange: `messages-dropped`. For a shovel or a federation link: `link-down`.
+    /// Also `disk-filling` for a node, `delivery-limit-exceeded` and `too-few-replicas` for a
+    /// queue, and `publishes-unroutable` for an exchange.
     /// Later releases may add kinds.
     pub kind: String,
     /// `critical` if clients or messages are affected now, otherwise `warning`.
@@ -62,7 +64,8 @@ pub struct Problem {
     pub duration_ms: u64,
     /// The number of blocked channels for `publishers-blocked`, of stuck consumers for
     /// `consumer-stuck`, of queues for `no-majority`, and of messages for `publishers-refused`,
-    /// `messages-dropped` and `dead-letters-waiting`.
+    /// `publishes-unroutable`, `delivery-limit-exceeded`, `messages-dropped` and
+    /// `dead-letters-waiting`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The node that reports the problem. If several do, one of them.

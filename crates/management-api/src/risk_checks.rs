@@ -23,6 +23,8 @@ pub const QUEUES_CHECKED_MAX: usize = 100;
 pub const PROBLEMS_MAX: usize = 100;
 /// The global parameter in which earlier releases listed the streams that their imports skipped.
 pub const SKIPPED_STREAMS: &str = "skipped_streams";
+/// The disk alarm begins this far above the free disk space limit.
+pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
 /// A resource is low when less than this fraction of it is left.
@@ -245,15 +247,6 @@ fn check_node(node: &Value, add: &mut impl FnMut(&str, String, &str)) {
         let what = format!("node {name} is close to its memory limit: {used} of {limit}");
         add(Risk::SOON, what, "sluicectl top --once --by bytes");
     }
-    if node["disk_free_alarm"] != json!(true)
-        && number(node, "disk_free") < number(node, "disk_free_limit") * 2.0
-    {
-        let what = format!(
-            "node {name} is close to its free disk space limit: {} free",
-            size("disk_free")
-        );
-        add(Risk::SOON, what, "sluicectl top --once --by bytes");
-    }
     if number(node, "fd_total") > 0.0
         && number(node, "fd_used") > number(node, "fd_total") * (1.0 - LOW_FRACTION)
     {
@@ -393,9 +386,14 @@ fn check_queue(queue: &Value, add: &mut impl FnMut(&str, String, &str)) {
         add(Risk::SOON, what, &resume);
     }
     // If such a queue grows or is full, it is among the current problems. So is the default
-    // dead-letter queue. Past drops say nothing about the messages that are there.
+    // dead-letter queue. These kinds say nothing about the messages that are there.
+    let unrelated = [
+        "messages-dropped",
+        "delivery-limit-exceeded",
+        "too-few-replicas",
+    ];
     let is_listed = name == DEFAULT_DEAD_LETTER_QUEUE
-        || items(&queue["problems"]).any(|kind| kind != "messages-dropped");
+        || items(&queue["problems"]).any(|kind| unrelated.iter().all(|other| kind != *other));
     if ready > 0.0 && queue["consumers"] == 0 && !is_listed {
         let what = format!(
             "queue '{name}' in vhost '{vhost}' has {} and no consumers",

@@ -7,10 +7,13 @@
 mod backlogs;
 mod condition;
 mod onsets;
+mod unroutable;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use bridge::LinkStatus;
 use broker::admin::QueueCursor;
 use broker_core::metadata::QueueId;
 use management_api::Problem;
@@ -18,9 +21,10 @@ use parking_lot::Mutex;
 
 pub(crate) use backlogs::Backlogs;
 pub(crate) use condition::{
-    BlockCause, Condition, Drops, Kind, NodeCondition, QueueCondition, StuckConsumer,
+    BlockCause, Condition, DiskFigures, Drops, Kind, NodeCondition, QueueCondition, StuckConsumer,
 };
 pub(crate) use onsets::{Onsets, Tracked};
+pub(crate) use unroutable::UnroutableHistory;
 
 /// A problem that this node has found.
 pub(crate) struct Finding {
@@ -52,6 +56,8 @@ pub(crate) struct CheckState {
     pub(crate) findings: Arc<Vec<Finding>>,
     pub(crate) onsets: Onsets,
     pub(crate) backlogs: Backlogs,
+    /// By the id of the exchange's counters.
+    pub(crate) unroutable: HashMap<u64, UnroutableHistory>,
     pub(crate) cursor: QueueCursor,
 }
 
@@ -63,6 +69,8 @@ pub(crate) struct FindingStore {
     /// Sorted, like `remote_kinds`.
     local_kinds: Mutex<Vec<(QueueId, Kind)>>,
     remote_kinds: Mutex<Vec<(QueueId, Kind)>>,
+    /// The shovels of other nodes that wait for their destinations.
+    pub(crate) remote_waiting_shovels: Mutex<Vec<LinkStatus>>,
 }
 
 impl FindingStore {

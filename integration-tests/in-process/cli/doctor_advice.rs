@@ -69,7 +69,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 21] = [
+const OTHERS: [(&str, &str, i32); 22] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
@@ -84,6 +84,7 @@ const OTHERS: [(&str, &str, i32); 21] = [
     ("sluicemq check-config", "", 0),
     ("chmod +t", ".", 0),
     // The advice only names these. Without an argument they do nothing.
+    ("sluicectl add_member", "", 64),
     ("sluicectl auth test", "", 64),
     ("sluicectl federation restart", "", 64),
     ("sluicectl policy accept", "", 64),

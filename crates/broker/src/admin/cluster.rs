@@ -147,6 +147,13 @@ impl Broker {
             .collect()
     }
 
+    /// Returns the number of replicas that this cluster should give a queue that asks for this
+    /// many, or for the default with `None`.
+    pub fn wanted_replicas(&self, requested: Option<u32>) -> usize {
+        let replication = self.node().replication.as_ref();
+        replication.map_or(1, |own| own.effective_group_size(requested))
+    }
+
     /// Returns a queue's replica group, or `None` if the queue is not replicated.
     pub fn group_of(&self, queue: QueueId) -> Option<GroupView> {
         let number = self.node().context().queue(queue)?.driver.group()?;

@@ -141,12 +141,21 @@ impl Broker {
             free_bytes: node.engine.disk_space.free_bytes(),
             free_limit_bytes: node.context().flow.alarms.disk_free_limit(),
             is_low: node.context().flow.alarms.is_low_on_disk(),
-            forecast: node
-                .engine
-                .disk_space
-                .forecast(node.context().flow.alarms.disk_free_limit()),
+            forecast: self.disk_forecast(),
             queues,
         }
+    }
+
+    /// Returns the projected growth, or `None` in the first seconds after startup.
+    pub fn disk_forecast(&self) -> Option<Forecast> {
+        let node = self.node();
+        let limit_bytes = node.context().flow.alarms.disk_free_limit();
+        node.engine.disk_space.forecast(limit_bytes)
+    }
+
+    /// Returns the size of the node's data files. Unlike the reports, this scans no messages.
+    pub fn disk_file_bytes(&self) -> u64 {
+        self.node().context().storage.disk_usage().total_bytes()
     }
 
     /// Returns one queue's disk usage, or `None` if the queue no longer exists.

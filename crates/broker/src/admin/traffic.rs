@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use broker_core::VhostName;
+use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
 
 use super::{
@@ -11,6 +12,21 @@ use super::{
     TrafficCounts,
 };
 use crate::broker::Broker;
+
+/// What this node's clients have published to one exchange.
+#[derive(Clone, Debug)]
+pub struct ExchangePublishes {
+    /// Changes when the exchange is deleted and declared again.
+    pub id: u64,
+    /// The exchange's vhost.
+    pub vhost: VhostName,
+    /// The exchange's name.
+    pub name: Box<str>,
+    /// All messages.
+    pub published: u64,
+    /// The unroutable ones that were not returned to their publishers.
+    pub dropped: u64,
+}
 
 impl Broker {
     /// Returns the socket traffic since the node started, including that of closed connections.
@@ -85,6 +101,28 @@ impl Broker {
     /// Returns how many messages were dead-lettered or dropped in queues of a type.
     pub fn deaths(&self, kind: QueueKind) -> DeathCounts {
         self.node().context().stats.traffic.deaths(kind)
+    }
+
+    /// Returns the queues whose delivery limit has recently sent messages to their dead-letter
+    /// exchange while this node led them, each with the number of those messages.
+    pub fn queues_over_delivery_limit(&self) -> Vec<(QueueId, u64)> {
+        self.node().context().stats.death_log.over_limit()
+    }
+
+    /// Returns the counts of each exchange that this node's clients have published to.
+    pub fn exchange_publishes(&self) -> Vec<ExchangePublishes> {
+        let exchanges = &self.node().context().stats.traffic.exchanges.by_name;
+        let each = exchanges.iter().map(|entry| {
+            let ((vhost, name), traffic) = entry.pair();
+            ExchangePublishes {
+                id: traffic.id,
+                vhost: vhost.clone(),
+                name: name.clone(),
+                published: traffic.counts().0,
+                dropped: traffic.unroutable_counts().1,
+            }
+        });
+        each.collect()
     }
 
     /// Returns the histogram of the sizes of published messages.

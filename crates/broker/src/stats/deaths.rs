@@ -8,9 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, DeathReason};
 use broker_core::metadata::QueueId;
 use broker_core::queue::RemovalReason;
-use broker_core::{QueueName, VhostName};
+use broker_core::{Millis, QueueName, Timestamp, VhostName};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
+
+use crate::base::clock;
+
+/// How long after the last one a queue's dead letters at the delivery limit are reported.
+const OVER_LIMIT_REPORTED_FOR: Millis = Millis(15 * 60_000);
 
 /// The delivery guarantee for a dead letter. Also the column index in [`DeathCounts`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,6 +65,9 @@ impl QueueDeaths {
 #[derive(Debug, Default)]
 pub(crate) struct DeathLog {
     unlogged: Mutex<FxHashMap<(QueueId, DeathReason, RemovalReason), UnloggedDeaths>>,
+    /// For each queue, the messages that its delivery limit has recently sent to its dead-letter
+    /// exchange, and the time of the last one.
+    over_limit: Mutex<FxHashMap<QueueId, (u64, Timestamp)>>,
 }
 
 #[derive(Debug)]
@@ -87,10 +95,29 @@ impl DeathLog {
         deaths.messages += 1;
     }
 
+    /// Returns the queues that have recently dead-lettered messages at their delivery limit, each
+    /// with the number of those messages.
+    pub(crate) fn over_limit(&self) -> Vec<(QueueId, u64)> {
+        let queues = self.over_limit.lock();
+        queues.iter().map(|(id, recent)| (*id, recent.0)).collect()
+    }
+
     /// Logs the accumulated deaths and resets them.
     pub(crate) fn flush(&self) {
+        self.flush_at(clock::now());
+    }
+
+    fn flush_at(&self, now: Timestamp) {
+        self.over_limit
+            .lock()
+            .retain(|_, (_, last_at)| now.since(*last_at) < OVER_LIMIT_REPORTED_FOR);
         let unlogged = std::mem::take(&mut *self.unlogged.lock());
-        for ((_, reason, outcome), deaths) in unlogged {
+        for ((id, reason, outcome), deaths) in unlogged {
+            if reason == DeathReason::DeliveryLimit && outcome == RemovalReason::DeadLettered {
+                let mut queues = self.over_limit.lock();
+                let recent = queues.entry(id).or_default();
+                *recent = (recent.0 + deaths.messages, now);
+            }
             let UnloggedDeaths {
                 vhost,
                 queue,
@@ -142,5 +169,35 @@ impl DeathCounters {
             dead: self.dead.each_ref().map(|row| row.each_ref().map(load)),
             confirmed: load(&self.confirmed),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letters_at_the_delivery_limit_add_up_until_they_stop() {
+        let log = DeathLog::default();
+        let (vhost, name) = (VhostName::new("/"), QueueName::new("q"));
+        let queue = (QueueId(1), &vhost, &name);
+        for at_ms in [0, 1_000] {
+            log.record(
+                queue,
+                DeathReason::DeliveryLimit,
+                RemovalReason::DeadLettered,
+            );
+            log.record(
+                queue,
+                DeathReason::DeliveryLimit,
+                RemovalReason::DeliveryLimit,
+            );
+            log.record(queue, DeathReason::Rejected, RemovalReason::DeadLettered);
+            log.flush_at(Timestamp(at_ms));
+        }
+        log.flush_at(Timestamp(999) + OVER_LIMIT_REPORTED_FOR);
+        assert_eq!(log.over_limit(), [(QueueId(1), 2)]);
+        log.flush_at(Timestamp(1_000) + OVER_LIMIT_REPORTED_FOR);
+        assert!(log.over_limit().is_empty());
     }
 }

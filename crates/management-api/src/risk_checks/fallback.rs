@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use super::command_text::queue_command;
+use super::number;
 use super::problem_text::is_listed;
 use crate::text::bytes;
 use crate::{Problems, Risk};
@@ -28,6 +29,15 @@ pub(super) fn check_node(
         let used = size("mem_used");
         let what = format!("node {name} is blocking publishers: memory alarm ({used} used)");
         add(Risk::NOW, what, "sluicectl top --once --by bytes");
+    }
+    if node["running"] != false
+        && node["disk_free_alarm"] != true
+        && number(node, "disk_free") < number(node, "disk_free_limit") * 2.0
+        && is_missing("disk-filling")
+    {
+        let free = size("disk_free");
+        let what = format!("node {name} is close to its free disk space limit: {free} free");
+        add(Risk::SOON, what, "sluicectl top --once --by bytes");
     }
     if node["disk_free_alarm"] == true && is_missing("disk-alarm") {
         let free = size("disk_free");

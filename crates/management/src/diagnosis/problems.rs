@@ -9,6 +9,7 @@
 //! so [`monitor`] fetches the kinds of their queues' problems in the background.
 
 mod describe;
+mod disk_check;
 mod drops;
 mod group_check;
 mod link_checks;
@@ -17,10 +18,13 @@ mod node_checks;
 mod object_check;
 mod queue_checks;
 mod replica_check;
+mod replica_count;
 mod setting_checks;
 mod slowness_check;
 mod unacked_without_consumer;
+mod unroutable;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,7 +41,7 @@ use crate::base::time::now_ms;
 use crate::cluster::group_views;
 use crate::cluster::peers::{self, ProblemFilter, queries};
 use crate::error::Result;
-use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets};
+use crate::findings::{Backlogs, Condition, Finding, Kind, Onsets, UnroutableHistory};
 use crate::state::{Api, WeakApi};
 
 /// The maximum number of problems in a list, and in one node's part of it.
@@ -53,14 +57,17 @@ const CHECK_AGE_MAX: Duration = Duration::from_secs(1);
 /// `describe`, and a check that is listed here or called by one that is.
 const CHECKS: &[fn(&mut Check<'_>)] = &[
     node_checks::run,
+    disk_check::run,
     object_check::run,
     group_check::run,
     replica_check::run,
+    replica_count::run,
     setting_checks::run,
     slowness_check::run,
     link_checks::run,
     queue_checks::run,
     drops::run,
+    unroutable::run,
 ];
 
 /// A check in progress.
@@ -68,6 +75,7 @@ struct Check<'a> {
     api: &'a Api,
     onsets: &'a mut Onsets,
     backlogs: &'a mut Backlogs,
+    unroutable: &'a mut HashMap<u64, UnroutableHistory>,
     cursor: &'a mut QueueCursor,
     now_ms: u64,
     findings: Vec<Finding>,
@@ -102,6 +110,7 @@ fn findings_within(api: &Api, age_max: Duration) -> Arc<Vec<Finding>> {
         api,
         onsets: &mut state.onsets,
         backlogs: &mut state.backlogs,
+        unroutable: &mut state.unroutable,
         cursor: &mut state.cursor,
         now_ms: now_ms(),
         findings: Vec::new(),
@@ -197,6 +206,7 @@ pub(crate) async fn monitor(api: WeakApi) {
         let kinds = rows.into_iter().filter_map(parse_queue_kind).collect();
         api.findings().set_remote_kinds(kinds);
         group_views::refresh(&api).await;
+        link_checks::refresh_remote_shovels(&api).await;
     }
 }
 

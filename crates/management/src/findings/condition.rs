@@ -9,7 +9,7 @@ use broker::admin::{
     SettingDifference, Slowness, Usage,
 };
 use broker_core::flow::{CapacityLimits, DiskLimit};
-use broker_core::metadata::QueueRecord;
+use broker_core::metadata::{ExchangeRecord, QueueRecord};
 use broker_core::queue::RemovalCounts;
 use broker_core::{ConsumerTag, QueueName, VhostName};
 
@@ -25,6 +25,7 @@ pub(crate) enum Kind {
     ObjectMemory,
     MemoryAlarm,
     DiskAlarm,
+    DiskFilling,
     FilesDamaged,
     StoreLimit,
     TempLimit,
@@ -48,14 +49,18 @@ pub(crate) enum Kind {
     UnackedWithoutConsumer,
     DeadLettersHeld,
     PoisonLoop,
+    DeliveryLimitExceeded,
     MessagesDropped,
+    PublishesUnroutable,
     DeadLettersWaiting,
     QueueGrowing,
     DiskPinned,
+    /// Comes last, because all queues of a group have it at once and would hide the others.
+    TooFewReplicas,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 34] = [
+    pub(crate) const ALL: &[Self] = &[
         Self::NodeUnreachable,
         Self::NoMajority,
         Self::ReplicaDiffers,
@@ -63,6 +68,7 @@ impl Kind {
         Self::ObjectMemory,
         Self::MemoryAlarm,
         Self::DiskAlarm,
+        Self::DiskFilling,
         Self::FilesDamaged,
         Self::StoreLimit,
         Self::TempLimit,
@@ -86,10 +92,13 @@ impl Kind {
         Self::UnackedWithoutConsumer,
         Self::DeadLettersHeld,
         Self::PoisonLoop,
+        Self::DeliveryLimitExceeded,
         Self::MessagesDropped,
+        Self::PublishesUnroutable,
         Self::DeadLettersWaiting,
         Self::QueueGrowing,
         Self::DiskPinned,
+        Self::TooFewReplicas,
     ];
 
     /// Returns the name used in the API, in metrics and between nodes.
@@ -102,6 +111,7 @@ impl Kind {
             Self::ObjectMemory => "object-memory",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
+            Self::DiskFilling => "disk-filling",
             Self::FilesDamaged => "files-damaged",
             Self::StoreLimit => "store-limit",
             Self::TempLimit => "temp-limit",
@@ -125,16 +135,19 @@ impl Kind {
             Self::UnackedWithoutConsumer => "unacked-without-consumer",
             Self::DeadLettersHeld => "dead-letters-held",
             Self::PoisonLoop => "poison-loop",
+            Self::DeliveryLimitExceeded => "delivery-limit-exceeded",
             Self::MessagesDropped => "messages-dropped",
+            Self::PublishesUnroutable => "publishes-unroutable",
             Self::DeadLettersWaiting => "dead-letters-waiting",
             Self::QueueGrowing => "queue-growing",
             Self::DiskPinned => "disk-pinned",
+            Self::TooFewReplicas => "too-few-replicas",
         }
     }
 
     /// Returns `None` for a kind that only a later release knows.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.name() == name)
+        Self::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 }
 
@@ -158,6 +171,8 @@ pub(crate) enum Condition {
     Link(Box<LinkStatus>),
     Queue(Arc<QueueRecord>, QueueCondition),
     Drops(Box<Drops>),
+    /// An exchange has dropped this many unroutable messages of this node's clients.
+    Unroutable(Arc<ExchangeRecord>, u64),
 }
 
 /// The messages of one queue or delayed exchange that this node has dropped although nobody asked
@@ -176,6 +191,17 @@ pub(crate) struct Drops {
     pub(crate) is_ongoing: bool,
 }
 
+/// The space on a node's disk, and the broker's share of it.
+pub(crate) struct DiskFigures {
+    pub(crate) free_bytes: u64,
+    /// The alarm is raised while less than this is free.
+    pub(crate) needed_bytes: u64,
+    pub(crate) file_bytes: u64,
+    pub(crate) message_bytes: u64,
+    /// The time until the alarm, if it is expected soon.
+    pub(crate) full_in_s: Option<u64>,
+}
+
 pub(crate) enum NodeCondition {
     Unreachable,
     ReplicaDiffers(Vec<ReplicaDifference>),
@@ -183,8 +209,8 @@ pub(crate) enum NodeCondition {
     ClusterTooSmall(usize, usize),
     /// Has the bytes in use and the limit, if they are known.
     MemoryAlarm(Option<(u64, u64)>),
-    /// Has the free bytes and the limit.
-    DiskAlarm((u64, u64)),
+    DiskAlarm(DiskFigures),
+    DiskFilling(DiskFigures),
     /// Has the first file that is not repaired yet, and their number.
     FilesDamaged(String, usize),
     StoreLimit(Usage),
@@ -252,6 +278,14 @@ pub(crate) enum QueueCondition {
         entry: u64,
         returns: u32,
     },
+    /// Messages went to the queue's dead-letter exchange while this node led it.
+    DeliveryLimitExceeded {
+        messages: u64,
+    },
+    TooFewReplicas {
+        replicas: usize,
+        wanted: usize,
+    },
     /// A default dead-letter queue has messages.
     DeadLettersWaiting {
         messages: u64,
@@ -296,6 +330,7 @@ impl Condition {
             | Self::Group { .. }
             | Self::VhostDiskLimit(..)
             | Self::ObjectMemory(_)
+            | Self::Unroutable(..)
             | Self::Link(_) => None,
         }
     }
@@ -316,6 +351,7 @@ impl Condition {
                 NodeCondition::ClusterTooSmall(..) => Kind::ClusterTooSmall,
                 NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
+                NodeCondition::DiskFilling(_) => Kind::DiskFilling,
                 NodeCondition::FilesDamaged(..) => Kind::FilesDamaged,
                 NodeCondition::StoreLimit(_) => Kind::StoreLimit,
                 NodeCondition::TempLimit(_) => Kind::TempLimit,
@@ -337,6 +373,7 @@ impl Condition {
             Self::ObjectMemory(_) => Kind::ObjectMemory,
             Self::Link(_) => Kind::LinkDown,
             Self::Drops(_) => Kind::MessagesDropped,
+            Self::Unroutable(..) => Kind::PublishesUnroutable,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersRefused { .. } => Kind::PublishersRefused,
                 QueueCondition::PublishersBlocked { .. } => Kind::PublishersBlocked,
@@ -344,6 +381,8 @@ impl Condition {
                 QueueCondition::UnackedWithoutConsumer { .. } => Kind::UnackedWithoutConsumer,
                 QueueCondition::DeadLettersHeld { .. } => Kind::DeadLettersHeld,
                 QueueCondition::PoisonLoop { .. } => Kind::PoisonLoop,
+                QueueCondition::DeliveryLimitExceeded { .. } => Kind::DeliveryLimitExceeded,
+                QueueCondition::TooFewReplicas { .. } => Kind::TooFewReplicas,
                 QueueCondition::DeadLettersWaiting { .. } => Kind::DeadLettersWaiting,
                 QueueCondition::Growing { .. } => Kind::QueueGrowing,
                 QueueCondition::DiskPinned { .. } => Kind::DiskPinned,
@@ -373,6 +412,7 @@ impl Condition {
                 | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
                 | NodeCondition::DiskSaturated(_)
+                | NodeCondition::DiskFilling(_)
                 | NodeCondition::ClockDiffers(_)
                 | NodeCondition::Slow(_) => false,
             },
@@ -381,6 +421,8 @@ impl Condition {
             // A link that has never been started is invalid or unsupported.
             Self::Link(link) => link.state == LinkState::Running || link.counts.failures > 0,
             Self::Drops(drops) => drops.is_ongoing,
+            // The publishers may intend it.
+            Self::Unroutable(..) => false,
             Self::Queue(_, condition) => match condition {
                 QueueCondition::PublishersBlocked { channels, .. } => *channels > 0,
                 QueueCondition::ConsumerStuck { stalls_queue, .. } => *stalls_queue,
@@ -390,6 +432,8 @@ impl Condition {
                 QueueCondition::UnackedWithoutConsumer { .. }
                 | QueueCondition::DeadLettersWaiting { .. }
                 | QueueCondition::Growing { .. }
+                | QueueCondition::DeliveryLimitExceeded { .. }
+                | QueueCondition::TooFewReplicas { .. }
                 | QueueCondition::DiskPinned { .. } => false,
             },
         }

@@ -15,6 +15,10 @@ pub(crate) enum Tracked {
     Node(String, Kind),
     /// The replica group with this number is unavailable.
     Group(u32),
+    /// The replica group with this number has fewer members than a queue asks for.
+    SmallGroup(u32),
+    /// The exchange whose counters have this id drops messages.
+    Unroutable(u64),
     VhostDiskLimit(VhostName),
     ObjectMemory(VhostName),
     Link(bridge::LinkId),

@@ -99,6 +99,11 @@ impl Exposition {
         }
     }
 
+    /// Adds a family that may have no samples.
+    pub(super) fn declare(&mut self, kind: MetricType, name: &str, help: &str) {
+        self.family(kind, name, help);
+    }
+
     /// Adds one object's sample of each metric in `table`, with `prefix` before the metric's name.
     pub(super) fn add_table<T, V: MetricValue>(
         &mut self,

@@ -77,6 +77,9 @@ async fn a_queue_that_blocks_a_publisher_is_listed_until_it_has_capacity() {
     ] {
         assert!(metrics.contains(sample), "{sample} is missing");
     }
+    let totals = server.scraper().get("/metrics").await.text;
+    let labels = r#"kind="publishers-blocked",severity="critical",vhost="/",queue="a b""#;
+    assert!(totals.contains(&format!("sluicemq_problem_objects{{{labels}}} 1")));
 
     admin.remove("/api/queues/%2F/a%20b/contents").await;
     expect_problems(&admin, "", json!([])).await;

@@ -1,6 +1,6 @@
 //! Turns findings into problems: what is wrong, why, and the next step.
 
-use broker::admin::{DeadLetterFailure, RESERVE_FOR_ACKS_BYTES, Usage};
+use broker::admin::{DeadLetterFailure, Usage};
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use management_api::risk_checks::{queue_command, vhost_command};
@@ -48,6 +48,9 @@ impl Audience<'_> {
             Condition::Link(link) => super::link_checks::problem(link),
             Condition::Queue(record, condition) => queue_problem(record, condition),
             Condition::Drops(drops) => super::drops::problem(drops, self.now_ms),
+            Condition::Unroutable(exchange, messages) => {
+                super::unroutable::problem(exchange, *messages)
+            }
         };
         Problem {
             kind: finding.condition.kind().name().to_owned(),
@@ -108,16 +111,18 @@ impl Audience<'_> {
             ),
             NodeCondition::DiskAlarm(figures) => (
                 "is blocking all publishers",
-                match self.is_monitor.then_some(*figures) {
-                    Some((free, limit)) => format!(
-                        "disk alarm: {} free, {} needed",
-                        bytes(free),
-                        bytes(limit.saturating_add(RESERVE_FOR_ACKS_BYTES))
-                    ),
-                    None => "disk alarm".to_owned(),
+                if self.is_monitor {
+                    format!("disk alarm: {}", super::disk_check::cause(figures))
+                } else {
+                    "disk alarm".to_owned()
                 },
-                "consume or purge the largest queues, lower the retention of streams, or enlarge \
-                 the disk",
+                super::disk_check::next_step(figures),
+                Some("sluicectl disk"),
+            ),
+            NodeCondition::DiskFilling(figures) => (
+                "is running out of disk space",
+                super::disk_check::cause(figures),
+                super::disk_check::next_step(figures),
                 Some("sluicectl disk"),
             ),
             NodeCondition::FilesDamaged(first, files) => (
@@ -316,6 +321,12 @@ pub(super) fn refused_summary(queue: &ProblemObject, messages: u64) -> String {
     format!("{subject} is refusing publishes, {messages} so far")
 }
 
+/// Returns the summary of `delivery-limit-exceeded`.
+pub(super) fn over_limit_summary(queue: &ProblemObject, messages: u64) -> String {
+    let (subject, messages) = (queue_subject(queue), counted(messages, "message"));
+    format!("{subject} has dead-lettered {messages} at its delivery limit")
+}
+
 fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
     let (vhost, name) = (record.vhost.as_str(), record.name.as_str());
     let object = ProblemObject {
@@ -412,6 +423,24 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             REDRIVE_STEP.to_owned(),
             REDRIVE_PREVIEW,
         ),
+        QueueCondition::DeliveryLimitExceeded { messages } => (
+            over_limit_summary(&object, *messages),
+            "its consumers requeued them, timed out or disconnected on every delivery".to_owned(),
+            REDRIVE_STEP.to_owned(),
+            "sluicectl queue why",
+        ),
+        QueueCondition::TooFewReplicas { replicas, wanted } => (
+            format!("{subject} has {replicas} of {wanted} replicas"),
+            format!(
+                "a replica was removed, or a new one has not joined yet; the failure of {} would \
+                 stop the queue",
+                counted(replicas.div_ceil(2), "node")
+            ),
+            "start any node that is down, or add a replica with `sluicectl add_member`, which \
+             also adds it to the other queues of its replica group"
+                .to_owned(),
+            "sluicectl show queue",
+        ),
         QueueCondition::Growing { ready, added } => (
             format!("{subject} is growing and has no consumers"),
             format!("it has grown by {} to {ready}", counted(added, "message")),
@@ -442,6 +471,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition) -> Problem {
             QueueCondition::PublishersBlocked { channels, .. } => Some(*channels),
             QueueCondition::ConsumerStuck { stuck, .. } => Some(*stuck),
             QueueCondition::PublishersRefused { messages, .. }
+            | QueueCondition::DeliveryLimitExceeded { messages }
             | QueueCondition::DeadLettersWaiting { messages } => Some(*messages),
             _ => None,
         },

@@ -8,6 +8,7 @@ use management_api::{Problem, ProblemObject, QueueWhy};
 use super::Check;
 use crate::access::Caller;
 use crate::cluster::links;
+use crate::cluster::peers::{self, queries};
 use crate::findings::{Condition, Tracked};
 use crate::state::Api;
 
@@ -38,6 +39,45 @@ pub(super) fn run(check: &mut Check<'_>) {
 
 fn is_held_back(link: &LinkStatus) -> bool {
     link.state == LinkState::Running && link.counts.backpressure != Backpressure::None
+}
+
+fn is_waiting_shovel(link: &LinkStatus) -> bool {
+    link.id.kind == LinkKind::Shovel && (link.error.is_some() || is_held_back(link))
+}
+
+/// Learns which shovels of other nodes wait, because they may consume from this node's queues.
+pub(super) async fn refresh_remote_shovels(api: &Api) {
+    let this_node = api.broker().cluster_node();
+    let is_remote = |link: &LinkStatus| link.id.kind == LinkKind::Shovel && link.node != this_node;
+    let has_remote = this_node.is_some()
+        && api
+            .links()
+            .is_some_and(|all| all.statuses().iter().any(is_remote));
+    let mut shovels: Vec<LinkStatus> = Vec::new();
+    if has_remote {
+        shovels = peers::ask_all(api, queries::Links).await.partial_rows();
+        shovels.retain(is_waiting_shovel);
+    }
+    *api.findings().remote_waiting_shovels.lock() = shovels;
+}
+
+/// Returns the shovels of all nodes that keep their deliveries because they cannot forward them.
+pub(super) fn waiting_shovels(api: &Api) -> Vec<LinkStatus> {
+    let mut shovels = links::local_statuses(api);
+    shovels.retain(is_waiting_shovel);
+    shovels.extend_from_slice(&api.findings().remote_waiting_shovels.lock());
+    shovels
+}
+
+/// Returns whether the client of a queue's consumer is one of these shovels.
+pub(super) fn has_client(shovels: &[LinkStatus], queue: &QueueRecord, client_name: &str) -> bool {
+    let Some(name) = client_name.strip_prefix("Shovel ") else {
+        return false;
+    };
+    let queue = (queue.vhost.clone(), queue.name.clone());
+    shovels
+        .iter()
+        .any(|shovel| shovel.id.name == name && shovel.queues.contains(&queue))
 }
 
 fn summary(link: &LinkStatus) -> String {

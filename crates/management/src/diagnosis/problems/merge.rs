@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use management_api::{Problem, ProblemObject, Problems};
 
-use super::describe::{blocked_summary, refused_summary};
-use super::drops;
+use super::describe::{blocked_summary, over_limit_summary, refused_summary};
+use super::{drops, unroutable};
 use crate::findings::Kind;
 
 /// Returns the first `limit` problems of all parts. A problem that several nodes report appears
@@ -30,17 +30,11 @@ pub(super) fn merge(parts: Vec<Problems>, limit: usize) -> Problems {
         let position = *positions.entry(key).or_insert(items.len());
         if position == items.len() {
             items.push(problem);
-        } else if problem.kind == Kind::PublishersBlocked.name() {
-            // Each node counts only its own channels.
+        } else if let Some(summary) = summary_of_sum(&problem.kind) {
             let first = &mut items[position];
-            let channels = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
-            first.count = Some(channels);
-            first.summary = blocked_summary(&first.object, channels);
-        } else if problem.kind == Kind::PublishersRefused.name() {
-            let first = &mut items[position];
-            let messages = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
-            first.count = Some(messages);
-            first.summary = refused_summary(&first.object, messages);
+            let sum = first.count.unwrap_or(0) + problem.count.unwrap_or(0);
+            first.count = Some(sum);
+            first.summary = summary(&first.object, sum);
         } else if problem.kind == Kind::MessagesDropped.name() {
             drops::merge(&mut items[position], &problem);
         }
@@ -51,6 +45,17 @@ pub(super) fn merge(parts: Vec<Problems>, limit: usize) -> Problems {
         total,
         items,
         unreported_nodes: Vec::new(),
+    }
+}
+
+/// Returns the function that words the total, for a kind of which each node counts only its part.
+fn summary_of_sum(kind: &str) -> Option<fn(&ProblemObject, u64) -> String> {
+    match Kind::from_name(kind)? {
+        Kind::PublishersBlocked => Some(blocked_summary),
+        Kind::PublishersRefused => Some(refused_summary),
+        Kind::DeliveryLimitExceeded => Some(over_limit_summary),
+        Kind::PublishesUnroutable => Some(unroutable::summary),
+        _ => None,
     }
 }
 

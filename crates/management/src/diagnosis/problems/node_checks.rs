@@ -36,10 +36,6 @@ fn check_alarms(check: &mut Check<'_>) {
         let figures = alarms.memory_limit.map(|limit| (alarms.memory_used, limit));
         add(check, api.node(), NodeCondition::MemoryAlarm(figures));
     }
-    if alarms.disk {
-        let figures = (alarms.disk_free, alarms.disk_free_limit);
-        add(check, api.node(), NodeCondition::DiskAlarm(figures));
-    }
 }
 
 fn check_in_flight_memory(check: &mut Check<'_>) {

@@ -14,7 +14,7 @@ use broker_core::queue::{ConsumerState, QueueCounts};
 use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 
-use super::{Check, unacked_without_consumer};
+use super::{Check, link_checks, unacked_without_consumer};
 use crate::diagnosis::bottleneck::{STUCK_MS, is_stuck};
 use crate::findings::{BlockCause, Condition, QueueCondition, StuckConsumer, Tracked};
 
@@ -89,6 +89,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     check.backlogs.end_check(&selection);
     check_consumers(check, &with_old_deliveries);
     check_poison_loops(check);
+    check_delivery_limits(check);
 }
 
 /// Returns whether a queue receives the messages that would otherwise be lost. An ordinary queue
@@ -294,8 +295,12 @@ fn check_consumers(check: &mut Check<'_>, records: &[Arc<QueueRecord>]) {
         let statuses = by_queue.entry(consumer.queue.id).or_default();
         statuses.extend(consumer.status);
     }
+    let shovels = link_checks::waiting_shovels(check.api);
     for record in records {
-        let consumers = by_queue.remove(&record.id).unwrap_or_default();
+        let mut consumers = by_queue.remove(&record.id).unwrap_or_default();
+        // Such a shovel is reported as a link, with its real cause.
+        consumers
+            .retain(|consumer| !link_checks::has_client(&shovels, record, &consumer.client_name));
         let ready = broker.queue_counts(record.id).unwrap_or_default().ready;
         if let Some((condition, since_ms)) = stuck_consumers(&consumers, ready, check.now_ms) {
             add(check, record, condition, since_ms);
@@ -338,6 +343,19 @@ fn stuck_consumers(
         stalls_queue,
     };
     Some((condition, since_ms))
+}
+
+/// Reports the messages that went to a dead-letter exchange at the delivery limit. The others are
+/// reported as drops, or as waiting in the default dead-letter queue.
+fn check_delivery_limits(check: &mut Check<'_>) {
+    let (broker, now_ms) = (check.api.broker(), check.now_ms);
+    for (id, messages) in broker.queues_over_delivery_limit() {
+        let Some(record) = broker.metadata().queue_by_id(id).cloned() else {
+            continue;
+        };
+        let condition = QueueCondition::DeliveryLimitExceeded { messages };
+        add(check, &record, condition, now_ms);
+    }
 }
 
 /// Reports the recent poison loops whose message is still in its queue.
