@@ -7,6 +7,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
+use crate::classic_queues::sluicectl;
 use crate::local_cluster::{NODES, TestCluster, name_of};
 
 /// A client has 10 s for its first ack, and the last check may be a second old.
@@ -102,4 +103,112 @@ fn problems_are_found_on_one_node_and_listed_by_all() {
     let nodes = http.get("/api/cluster/nodes");
     let leads: Value = (0..3).map(|row| nodes[row]["leads"].clone()).collect();
     assert_eq!(leads, json!([0, 0, 0]), "no group has a majority");
+}
+
+/// Waits until every node lists exactly these kinds, objects and counts.
+fn expect_on_all_nodes(cluster: &TestCluster, wanted: &Value) {
+    for node in 1..=NODES {
+        expect_after(FOUND_AFTER, "the problems", wanted, || {
+            let list = cluster.http(node).get("/api/problems");
+            let items = list["items"].as_array().into_iter().flatten();
+            let row = |item: &Value| json!([item["kind"], item["object"]["name"], item["count"]]);
+            items.map(row).collect::<Value>()
+        });
+    }
+}
+
+#[test]
+fn common_faults_are_listed_by_all_nodes_and_end() {
+    let mut cluster = TestCluster::start();
+    let (channel, http) = (cluster.channel(1), cluster.http(1));
+    // The shovel holds this message for as long as the test runs, and is no stuck consumer.
+    channel.declare(&QueueSpec::durable("in"));
+    let full = QueueSpec::durable("out").argument("x-max-length", 0);
+    channel.declare(&full.argument("x-overflow", "reject-publish"));
+    channel.put("in", "waiting");
+    http.add_shovel("s", &json!({}));
+
+    channel.declare(&QueueSpec::durable("failed"));
+    channel.bind("failed", "amq.direct", "jobs");
+    let jobs = QueueSpec::quorum("jobs").argument("x-delivery-limit", 1);
+    channel.declare(&jobs.argument("x-dead-letter-exchange", "amq.direct"));
+    for leader in [1, 2] {
+        cluster.move_leader("jobs", leader, 1);
+        channel.put("jobs", "poison");
+        for _ in 0..2 {
+            channel.requeue(&channel.get_soon("jobs"));
+        }
+        channel.ack(&channel.get_soon("failed"));
+        expect_soon("the count of each leader", &json!(leader), || {
+            Value::from(http.problems("delivery-limit-exceeded"))[0]["count"].clone()
+        });
+    }
+    http.put("/api/exchanges/%2F/shop", &json!({"type": "direct"}));
+    for node in [2, 3] {
+        let publisher = cluster.channel(node);
+        // Having no subscriber is ordinary for the last two.
+        for exchange in ["shop", "amq.fanout", "amq.topic"].repeat(100) {
+            publisher.publish(&Publication::new(exchange, "typo", "x"));
+        }
+        publisher.sync();
+    }
+    let third = name_of(3);
+    let change_replica = |method: &str, action: &str| {
+        let path = format!("/api/queues/quorum/%2F/jobs/replicas/{action}");
+        http.ok(method, &path, Some(&json!({"node": third})));
+    };
+    let set_disk_limit = |bytes: u64| {
+        let path = format!("/api/nodes/{third}/alarm-limits");
+        cluster
+            .http(3)
+            .put(&path, &json!({"disk_free_bytes": bytes}));
+    };
+    change_replica("DELETE", "delete");
+    let free_bytes = http.get("/api/disk")["free_bytes"].as_u64();
+    set_disk_limit(free_bytes.expect("A size.") / 3 * 2);
+    let shovel = json!(["link-down", "s", null]);
+    let wanted = json!([
+        shovel,
+        ["disk-filling", third, null],
+        ["delivery-limit-exceeded", "jobs", 2],
+        ["publishes-unroutable", "shop", 200],
+        ["too-few-replicas", "jobs", null],
+    ]);
+    expect_on_all_nodes(&cluster, &wanted);
+
+    set_disk_limit(0);
+    change_replica("POST", "add");
+    expect_soon("the replica", &0, || {
+        http.problems("too-few-replicas").len()
+    });
+    channel.delete("jobs");
+    http.delete("/api/exchanges/%2F/shop");
+    expect_on_all_nodes(&cluster, &json!([shovel]));
+
+    set_disk_limit(1 << 60);
+    cluster.kill(2);
+    let (code, report) = sluicectl(&cluster, "disk");
+    assert_eq!(code, Some(0), "{report}");
+    for (node, state) in [(1, "no alarm"), (2, "no report"), (3, "BLOCKS PUBLISHERS")] {
+        let is_row = |line: &str| line.starts_with(&name_of(node)) && line.contains(state);
+        assert!(report.lines().any(is_row), "{report}");
+    }
+}
+
+#[test]
+fn a_connection_is_closed_by_the_name_of_its_client_unless_several_have_it() {
+    let cluster = TestCluster::start();
+    let [billing, _first, _second] = ["billing", "shop", "shop"].map(|name| {
+        let login = Login {
+            properties: Table::default().with("connection_name", name),
+            ..Login::default()
+        };
+        Connection::open_as(cluster.node(2).address(), &login)
+    });
+    let (code, text) = sluicectl(&cluster, "close connection shop");
+    assert_eq!(code, Some(65), "{text}");
+    assert!(text.contains("2 connections have the name"), "{text}");
+    let (code, text) = sluicectl(&cluster, "close connection billing");
+    assert_eq!(code, Some(0), "{text}");
+    billing.expect_close(0);
 }

@@ -53,3 +53,9 @@ export function text(value) {
   const written = typeof value === 'object' ? JSON.stringify(value) : String(value ?? '');
   return ['', 'null', '{}', '[]'].includes(written) ? NONE : written;
 }
+
+/**
+ * Returns the free space below which the disk alarm is raised: the limit and the reserve for acks.
+ * @param {number | undefined} limit
+ */
+export const diskThreshold = (limit) => (limit === undefined ? undefined : limit + 64 * 1024 * 1024);

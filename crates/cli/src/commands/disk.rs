@@ -2,11 +2,15 @@
 //! deleted.
 
 use clap::Args;
-use management_api::{DiskPin, QueueDisk, api_path};
+use management_api::risk_checks::DISK_RESERVE_BYTES;
+use management_api::{DiskPin, NodeDisk, QueueDisk, api_path};
+use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::failure::Result;
-use crate::output::{Table, bytes, count_of, duration_ms};
+use crate::failure::{Failure, Result};
+use crate::output::{Format, Table, bytes, count_of, duration_ms};
+use crate::terminal::print;
+use crate::untyped::elements;
 
 use super::watch::WatchOption;
 
@@ -30,11 +34,78 @@ impl Disk {
     fn show(&self, context: &CommandContext) -> Result<()> {
         let client = context.client()?;
         let Some(queue) = &self.queue else {
-            let disk = client.get("/api/disk")?;
-            return context.print_response(&disk, |disk| self.format_node(disk));
+            return self.show_nodes(context);
         };
         let disk = client.get(&api_path(["queues", context.vhost(), queue, "disk"]))?;
         context.print_response(&disk, |disk| self.format_queues(std::slice::from_ref(disk)))
+    }
+
+    fn show_nodes(&self, context: &CommandContext) -> Result<()> {
+        let client = context.client()?;
+        let nodes = client.get("/api/nodes")?;
+        if elements(&nodes).len() <= 1 {
+            let disk = client.get("/api/disk")?;
+            return context.print_response(&disk, |disk| self.format_node(disk));
+        }
+        let report_of = |node: &Value| {
+            let name = node["name"].as_str().unwrap_or_default();
+            let report = client.get(&api_path(["nodes", name, "disk"]));
+            report.unwrap_or_else(|error| {
+                let why = Failure::from(error).summary();
+                json!({"node": name, "error": why})
+            })
+        };
+        let reports: Vec<Value> = elements(&nodes).iter().map(report_of).collect();
+        if context.format() == Format::Table {
+            print(&self.format_cluster(reports)?);
+            return Ok(());
+        }
+        // Scripts read the figures of the node that answers at the top level.
+        let mut disk = client.get("/api/disk")?;
+        if let Some(fields) = disk.as_object_mut() {
+            fields.insert("nodes".to_owned(), Value::Array(reports));
+        }
+        context.print_object(&disk)
+    }
+
+    /// Compares the nodes in one table, which the report of each follows.
+    fn format_cluster(&self, reports: Vec<Value>) -> Result<String> {
+        let mut table = Table::new(["NODE", "FREE", "ALARM BELOW", "BROKER FILES", "STATE"]);
+        let mut details = String::new();
+        for report in reports {
+            if let Some(error) = report["error"].as_str() {
+                let name = report["node"].as_str().unwrap_or_default();
+                let state = format!("no report: {error}");
+                table.push([name, "", "", "", state.as_str()]);
+                continue;
+            }
+            let NodeDisk {
+                node,
+                queue_count,
+                disk,
+            } = serde_json::from_value(report)?;
+            let state = if disk.publishers_held {
+                "BLOCKS PUBLISHERS"
+            } else {
+                "no alarm"
+            };
+            table.push([
+                node.clone(),
+                bytes(disk.free_bytes),
+                bytes(threshold_bytes(&disk)),
+                bytes(file_bytes(&disk)),
+                state.to_owned(),
+            ]);
+            let mut heading = Table::without_header(1);
+            heading.push([match disk.queues.len() {
+                shown if shown < queue_count => {
+                    format!("node {node}, with the largest {shown} of {queue_count} queues")
+                }
+                _ => format!("node {node}"),
+            }]);
+            details.push_str(&format!("\n{heading}{}", self.format_node(&disk)));
+        }
+        Ok(format!("{table}{details}"))
     }
 
     fn format_node(&self, disk: &management_api::Disk) -> String {
@@ -169,6 +240,15 @@ fn held_by(pin: &DiskPin) -> String {
     }
 }
 
+/// Returns the free space below which publishers are blocked.
+fn threshold_bytes(disk: &management_api::Disk) -> u64 {
+    disk.free_limit_bytes.saturating_add(DISK_RESERVE_BYTES)
+}
+
+fn file_bytes(disk: &management_api::Disk) -> u64 {
+    disk.journal_bytes + disk.segment_bytes + disk.paged_bytes + disk.checkpoint_bytes
+}
+
 fn summary(disk: &management_api::Disk) -> String {
     let mut table = Table::without_header(2);
     let mut line = |label: &str, value: String| table.push([label.to_owned(), value]);
@@ -176,13 +256,14 @@ fn summary(disk: &management_api::Disk) -> String {
     line("segments", bytes(disk.segment_bytes));
     line("paged out", bytes(disk.paged_bytes));
     line("checkpoints", bytes(disk.checkpoint_bytes));
+    line("total", bytes(file_bytes(disk)));
     let blocked = if disk.publishers_held {
         ", PUBLISHERS ARE BLOCKED"
     } else {
         ""
     };
-    let (free, limit) = (bytes(disk.free_bytes), bytes(disk.free_limit_bytes));
-    line("free", format!("{free}, limit {limit}{blocked}"));
+    let (free, threshold) = (bytes(disk.free_bytes), bytes(threshold_bytes(disk)));
+    line("free", format!("{free}, alarm below {threshold}{blocked}"));
     if let Some(forecast) = &disk.forecast {
         let mut text = byte_rate(forecast.growth_bytes_per_s);
         if let Some(left) = forecast.full_in_s.map(duration_s) {
@@ -195,7 +276,7 @@ fn summary(disk: &management_api::Disk) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, from_value, json};
+    use serde_json::from_value;
 
     use super::*;
 
@@ -229,7 +310,8 @@ mod tests {
         segments     18.0 MiB
         paged out    0 B
         checkpoints  16 B
-        free         5.0 GiB, limit 47.7 MiB
+        total        146.0 MiB
+        free         5.0 GiB, alarm below 111.7 MiB
         growth       1.0 MiB/s, publishers will be blocked in 1 h 23 min
 
         VHOST  QUEUE   LIVE     DEAD      JOURNAL  PAGED  SEGMENTS

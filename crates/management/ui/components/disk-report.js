@@ -3,7 +3,7 @@
 /** @import { Column, Content, DiskPin, NodeDisk, QueueDisk } from '../types.js' */
 import { get, path } from '../api.js';
 import { element, link } from '../elements.js';
-import { byteRate, bytes, count, duration, time } from '../figures.js';
+import { byteRate, bytes, count, diskThreshold, duration, time } from '../figures.js';
 import { number, table } from '../table.js';
 import { badge, button, group, note, onDemand, tiles } from './layout.js';
 
@@ -53,7 +53,9 @@ export function nodeDiskReport(node) {
   ];
   return report(() => get(path`nodes/${node}/disk?limit=100`), (/** @type {NodeDisk} */ disk) => [
     tiles([
-      ['Free', bytes(disk.free_bytes), disk.publishers_held ? badge('publishers blocked', 'bad') : `alarm below ${bytes(disk.free_limit_bytes)}`],
+      ['Free', bytes(disk.free_bytes), [`alarm below ${bytes(diskThreshold(disk.free_limit_bytes))} `,
+        disk.publishers_held && badge('publishers blocked', 'bad')]],
+      ['Broker files', bytes(disk.journal_bytes + disk.segment_bytes + disk.paged_bytes + disk.checkpoint_bytes)],
       ['Growth', growth(disk.forecast?.growth_bytes_per_s),
         disk.forecast?.full_in_s !== undefined && `full in ${duration(disk.forecast.full_in_s * 1000)}`],
       ['Journal', bytes(disk.journal_bytes)],

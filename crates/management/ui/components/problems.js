@@ -32,7 +32,9 @@ function routeOf({ kind, object: { type, name, vhost = '' } }) {
   if (!may('monitoring')) {
     return undefined;
   }
-  const tab = { 'memory-alarm': ['memory'], 'disk-alarm': ['disk'], 'store-limit': ['disk'], 'temp-limit': ['disk'] }[kind] ?? [];
+  const tab = {
+    'memory-alarm': ['memory'], 'disk-alarm': ['disk'], 'disk-filling': ['disk'], 'store-limit': ['disk'], 'temp-limit': ['disk'],
+  }[kind] ?? [];
   return type === 'node' && kind !== 'node-unreachable' ? ['nodes', name, ...tab] : ['nodes'];
 }
 

@@ -9,7 +9,7 @@ import { nodeActions } from '../components/node-actions.js';
 import { nodeState, nodeVersion } from '../components/node-table.js';
 import { problemsOf } from '../components/problems.js';
 import { element, link, show } from '../elements.js';
-import { bytes, count, duration } from '../figures.js';
+import { bytes, count, diskThreshold, duration } from '../figures.js';
 import { facts, live } from '../parts.js';
 import { may } from '../session.js';
 import { number, table } from '../table.js';
@@ -18,7 +18,7 @@ import { number, table } from '../table.js';
 const figures = (node) => tiles([
   ['Uptime', duration(node.uptime)],
   ['Memory', bytes(node.mem_used), `alarm above ${bytes(node.mem_limit)}`],
-  ['Disk free', bytes(node.disk_free), `alarm below ${bytes(node.disk_free_limit)}`],
+  ['Disk free', bytes(node.disk_free), `alarm below ${bytes(diskThreshold(node.disk_free_limit))}`],
   ['File descriptors', count(node.fd_used), `of ${count(node.fd_total)}`],
 ]);
 
