@@ -57,6 +57,7 @@ const RECORD_CHECK_TICKS: u32 = 10;
 
 /// The number of ticks in a second.
 const SECOND_TICKS: u32 = 100;
+const HISTORY_EXPIRY_TICKS: u32 = 30 * SECOND_TICKS;
 
 /// The number of ticks between two runs of the periodic work for other nodes.
 const LINKS_TICKS: u32 = 5;
@@ -613,7 +614,14 @@ async fn tick(node: WeakNode) {
                 replication.tick_failover_cleanup();
                 replication.send_stream_reports();
             }
-            node.context().stats.death_log.flush();
+            let context = node.context();
+            context.stats.death_log.flush();
+            let watermark = context.flow.memory.root.limit();
+            context.stats.histories.set_watermark(watermark);
+            context.publishing.record_all(&context.stats);
+        }
+        if turn.is_multiple_of(HISTORY_EXPIRY_TICKS) {
+            node.context().expire_histories();
         }
         let now = clock::now();
         if turn.is_multiple_of(DISK_CHECK_TICKS) {

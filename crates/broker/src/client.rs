@@ -13,6 +13,7 @@ pub(crate) mod flow;
 pub(crate) mod outbox;
 pub(crate) mod outbox_spill;
 pub(crate) mod patterns;
+pub(crate) mod publishing;
 pub(crate) mod rate_limit;
 pub(crate) mod signals;
 pub(crate) mod spill;

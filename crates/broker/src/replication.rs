@@ -300,6 +300,7 @@ impl Replication {
 
     /// Shuts down this node's replica groups.
     pub(crate) async fn shutdown(&self) {
+        self.gossip.send_last_evidence(self);
         self.begin_shutdown();
         for group in self.queue_groups() {
             group.shutdown().await;

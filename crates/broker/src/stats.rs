@@ -14,15 +14,19 @@ pub(crate) mod deaths;
 pub(crate) mod events;
 pub(crate) mod exchange;
 pub(crate) mod flow;
+pub(crate) mod history;
 pub(crate) mod incidents;
 pub(crate) mod removals;
 pub(crate) mod sizes;
 pub(crate) mod topology;
+pub(crate) mod totals;
 pub(crate) mod traffic;
 
 use std::sync::atomic::AtomicU64;
 
 use broker_core::audit::{Action, Actor};
+use broker_core::wait_times::WaitTimes;
+use parking_lot::Mutex;
 
 use self::audit::AuditTrail;
 use self::audit_scope::AuditScope;
@@ -30,9 +34,11 @@ use self::client_patterns::SharedPatterns;
 use self::counters::MessageCounters;
 use self::deaths::DeathLog;
 use self::events::EventBus;
+use self::history::Histories;
 use self::incidents::{Incident, Incidents};
 use self::removals::NodeRemovals;
 use self::topology::TopologyFeed;
+use self::totals::TotalsTable;
 use self::traffic::NodeTraffic;
 
 /// Everything that the node counts and reports.
@@ -40,6 +46,8 @@ use self::traffic::NodeTraffic;
 pub(crate) struct Stats {
     pub(crate) counters: MessageCounters,
     pub(crate) removals: NodeRemovals,
+    pub(crate) histories: Histories,
+    pub(crate) totals: TotalsTable,
     pub(crate) traffic: NodeTraffic,
     pub(crate) events: EventBus,
     pub(crate) topology: TopologyFeed,
@@ -49,6 +57,8 @@ pub(crate) struct Stats {
     pub(crate) patterns: SharedPatterns,
     /// The milliseconds that deleted queues spent with every consumer at its prefetch.
     pub(crate) deleted_at_prefetch_ms: AtomicU64,
+    /// The waits in deleted queues.
+    pub(crate) deleted_waits: Mutex<WaitTimes>,
 }
 
 impl Stats {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostics::QueueWhy;
 
-/// A queue's messages since its leader began to lead it, or since a stream was created. `entered`
+/// A queue's messages since `counted_since_ms`, or since a stream was created. `entered`
 /// equals `present` plus the sum of `removed`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -8,6 +8,7 @@ mod disk;
 mod flow;
 mod incidents;
 mod phash2;
+mod queue_activity;
 pub(crate) mod runtime_version;
 mod settings;
 pub(crate) mod stats;
@@ -25,6 +26,7 @@ pub(crate) use consequences::consequence;
 pub(crate) use disk::{disk, queue_disk};
 pub(crate) use flow::{channel_hold, merge_queue_flows, queue_flow};
 pub(crate) use incidents::{REASONS, incident};
+pub(crate) use queue_activity::{queue_publisher, wait_times};
 pub(crate) use settings::explained_settings;
 pub(crate) use stream::named_offset;
 pub(crate) use topology::{

@@ -20,6 +20,7 @@ const PERIODIC: &[&str] = &[
     "ExtendedQueueStats",
     "TimeAtPrefetch",
     "QueueBalances",
+    "Evidence",
     "StreamReports",
     "Replica",
     "ReplicaResponse",

@@ -59,6 +59,8 @@ pub struct DeliveryHistory {
     pub attempts: SmallVec<[Attempt; 2]>,
     /// The consumer of the last attempt. `None` if that was a `basic.get`.
     pub consumer: Option<ConsumerTag>,
+    /// The connection of the last attempt, if that attempt made the message a dead letter.
+    pub client: Option<Arc<str>>,
     /// The reason that the application gave, at most `REASON_BYTES_MAX` bytes long.
     pub reason: Option<Arc<str>>,
 }

@@ -18,6 +18,8 @@ const CARBON_COPY: &str = "CC";
 
 /// The header for the last consumer that received the message.
 const CONSUMER: &str = "x-death-consumer";
+/// The header for the connection that rejected the message, or used up its delivery limit.
+const CLIENT: &str = "x-death-client";
 /// The header for when and how the last deliveries ended.
 const ATTEMPTS: &str = "x-death-attempts";
 /// The header for the reason that the application gave.
@@ -66,7 +68,10 @@ pub fn record_death(
         headers.insert(HISTORY, Value::Array(events));
         write_death_summary(headers, "x-first-death", death, false);
         write_death_summary(headers, "x-last-death", death, true);
-        if let Some(history) = death.history {
+        // A queue that reports no attempts has only the client, for its removal history.
+        if let Some(history) = death.history
+            && (!history.attempts.is_empty() || history.reason.is_some())
+        {
             write_attempt_headers(headers, history);
         }
     })?;
@@ -74,9 +79,10 @@ pub fn record_death(
 }
 
 /// All headers that the broker writes when it dead-letters a message.
-const DEATH_HEADERS: [&str; 10] = [
+const DEATH_HEADERS: [&str; 11] = [
     HISTORY,
     CONSUMER,
+    CLIENT,
     ATTEMPTS,
     APPLICATION_REASON,
     "x-first-death-exchange",
@@ -118,6 +124,7 @@ fn write_attempt_headers(headers: &mut Table, history: &DeliveryHistory) {
     let attempts: Vec<Value> = attempts.collect();
     let texts = [
         (CONSUMER, history.consumer.as_ref().map(|tag| tag.as_str())),
+        (CLIENT, history.client.as_deref()),
         (APPLICATION_REASON, history.reason.as_deref()),
     ];
     headers.insert(ATTEMPTS, Value::Array(attempts));
@@ -378,6 +385,7 @@ mod tests {
             .into_iter()
             .collect(),
             consumer: Some("worker".into()),
+            client: Some("billing".into()),
             reason: Some("malformed".into()),
         };
         let reported = Death {
@@ -392,6 +400,7 @@ mod tests {
         let headers = Properties::trusted(&block).headers().unwrap().unwrap();
         let text = |name: &str| headers.get(name).and_then(Value::as_str).unwrap();
         assert_eq!(text("x-death-consumer"), "worker");
+        assert_eq!(text("x-death-client"), "billing");
         assert_eq!(text("x-death-application-reason"), "malformed");
         let attempts = headers.get("x-death-attempts").and_then(Value::as_array);
         let [Value::Table(attempt)] = attempts.unwrap() else {

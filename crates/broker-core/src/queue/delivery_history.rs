@@ -13,8 +13,8 @@ use crate::dead_letter::{Attempt, DeliveryHistory, REASON_BYTES_MAX};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
 
-/// Maximum number of messages per queue whose delivery history is kept. That is at most 10 MiB,
-/// plus reasons and long attempt lists. Further messages are treated as having no history.
+/// Maximum number of messages per queue whose delivery history is kept. That is at most 11 MiB,
+/// plus texts and long attempt lists. Further messages are treated as having no history.
 pub const HISTORIES_KEPT_MAX: usize = 1 << 16;
 
 /// The window in which returns are counted to detect a poison loop, in milliseconds.
@@ -105,6 +105,12 @@ impl DeliveryHistories {
         };
         memory.history.reason = Some(truncate_reason(reason).into());
         true
+    }
+
+    pub(super) fn set_client(&mut self, place: TablePosition, client: &str) {
+        if let Some(record) = self.by_position.get_mut(&place) {
+            record.history.client = Some(client.into());
+        }
     }
 
     pub(super) fn get(&self, place: TablePosition) -> Option<&DeliveryHistory> {

@@ -119,6 +119,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         machine
     }
 
+    /// Returns whether the driver must add acks to the removal history.
+    #[inline]
+    pub fn records_acks(&self) -> bool {
+        self.rules.records_acks
+    }
+
     /// Returns the queue's type.
     pub fn kind(&self) -> QueueKind {
         self.rules.kind

@@ -1,11 +1,13 @@
 //! The reasons for which a message leaves a queue, and the balance that they add up to.
 
+use serde::{Deserialize, Serialize};
+
 use crate::dead_letter::DeathReason;
 
 /// Why a message left its queue, or the place where it was parked for that queue.
 ///
 /// Nodes exchange a reason as its position in this list, so new ones go at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RemovalReason {
     /// A consumer acked it, or an operator moved it.
     Acked,

@@ -206,11 +206,17 @@ fn local_consumers(
     let seen = views.filter_map(|view| {
         let channel = state.clients.channels.get(&view.consumer.channel)?;
         let is_own = !channel.connection.is_remote();
+        let mut status = ConsumerStatus::of(&view, channel);
+        if status.ack_latency.is_none() && status.unacked > 0 {
+            // It may have acknowledged messages to an earlier leader.
+            let totals = &engine.context.stats.totals;
+            status.ack_latency = totals.ack_latency(queue.id, view.consumer.id);
+        }
         Some(ConsumerSnapshot {
             id: view.consumer.id.0,
             queue: record.clone(),
             info: is_own.then(|| ConsumerInfo::of(engine, state, view.consumer, channel)),
-            status: Some(ConsumerStatus::of(&view, channel)),
+            status: Some(status),
         })
     });
     seen.collect()

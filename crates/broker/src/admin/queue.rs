@@ -11,17 +11,19 @@ use broker_core::queue::{
 };
 use broker_core::settings::QueueKind;
 use broker_core::time::Stopwatch;
+use broker_core::wait_times::WaitTimes;
 use broker_core::{ConsumerTag, Millis, Timestamp};
 
 use super::QueueSelection;
 use crate::base::clock;
 use crate::broker::Broker;
 use crate::queue::resident::ResidentCounts;
-use crate::queue::{Queue, QueueRole, QueueState};
+use crate::queue::{Queue, QueueDriver, QueueRole, QueueState};
 use crate::replication::rpc::Leader;
 use crate::stats::deaths::QueueDeaths;
 use crate::stats::incidents::DeadLetterFailure;
 use crate::stats::removals::DroppedMessages;
+use crate::stats::totals::QueueTotals;
 use crate::stats::traffic::QueueTraffic;
 use crate::stream::Stream;
 
@@ -50,6 +52,13 @@ pub struct QueueView {
     /// What became of the queue's messages since its leader began to lead it. For a stream, since it
     /// was created. The report of another node can be a second old.
     pub balance: MessageBalance,
+    /// The time until the first delivery, for this node's deliveries since it started.
+    pub waits: WaitTimes,
+    /// See [`QueueView::totals`]. `None` unless the queue is replicated and has been used.
+    of_all_leaders: Option<Box<QueueTotals>>,
+    /// When [`QueueView::totals`] and [`QueueView::total_balance`] begin, if this node knows that. The
+    /// queue may be younger.
+    pub counted_since: Option<Timestamp>,
     /// Why the queue cannot deliver its dead letters, and since when (milliseconds since the
     /// epoch).
     pub dead_letters_held: Option<(DeadLetterFailure, u64)>,
@@ -83,6 +92,32 @@ impl QueueView {
         persistent(&self.record, &self.counts)
     }
 
+    /// Returns the queue's counts, with those of its earlier leaders.
+    pub fn totals(&self) -> QueueTotals {
+        match &self.of_all_leaders {
+            Some(totals) => (**totals).clone(),
+            None => QueueTotals {
+                traffic: self.traffic,
+                deaths: self.deaths,
+                waits: self.waits,
+                ..QueueTotals::default()
+            },
+        }
+    }
+
+    /// Returns `balance`, with the messages that earlier leaders have removed.
+    pub fn total_balance(&self) -> MessageBalance {
+        let mut balance = self.balance;
+        if let Some(totals) = &self.of_all_leaders {
+            for (reason, total) in RemovalReason::ALL.into_iter().zip(totals.removed) {
+                let earlier = total.saturating_sub(balance.removed.get(reason));
+                balance.entered = balance.entered.saturating_add(earlier);
+                balance.removed.add(reason, earlier);
+            }
+        }
+        balance
+    }
+
     pub(super) fn of(queue: &Queue, record: Arc<QueueRecord>) -> Self {
         match &queue.role {
             QueueRole::Stream(stream) => Self::of_stream(stream, record),
@@ -105,6 +140,9 @@ impl QueueView {
             exclusive_consumer: None,
             deaths: QueueDeaths::default(),
             balance: MessageBalance::default(),
+            waits: WaitTimes::default(),
+            of_all_leaders: None,
+            counted_since: None,
             dead_letters_held: None,
             delayed_until_ms: None,
             at_prefetch: Stopwatch::default(),
@@ -137,6 +175,9 @@ impl QueueView {
                 .map(|own| own.deaths)
                 .unwrap_or_default(),
             balance: state.balance(),
+            waits: state.waits(),
+            of_all_leaders: None,
+            counted_since: None,
             dead_letters_held: state.dead_letters.as_ref().and_then(|letters| letters.held),
             delayed_until_ms: machine
                 .delayed_until()
@@ -331,7 +372,19 @@ impl Broker {
     /// Returns a snapshot of a queue, or `None` if the queue no longer exists.
     pub fn queue_view(&self, record: &Arc<QueueRecord>) -> Option<QueueView> {
         let queue = self.node().context().queue(record.id)?;
+        // Read first, so that no message is both removed and present.
+        let totals = self.totals_of_all_leaders(&queue);
         let mut view = QueueView::of(&queue, record.clone());
+        if let Some((totals, since)) = totals {
+            view.of_all_leaders = (totals != QueueTotals::default()).then(|| Box::new(totals));
+            view.counted_since = Some(since);
+        } else if matches!(
+            queue.driver,
+            QueueDriver::Transient | QueueDriver::Logged(_)
+        ) && !queue.is_stream()
+        {
+            view.counted_since = Some(self.node().context().stats.histories.started_at);
+        }
         if let Some(stats) = self.remote_stats(&queue) {
             (view.counts, view.traffic, view.resident) = stats;
         }

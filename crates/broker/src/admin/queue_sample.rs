@@ -28,8 +28,10 @@ pub enum QueueLeader {
 pub struct QueueSample {
     /// The queue.
     pub id: QueueId,
-    /// The queue's leader. Each leader counts `traffic` for itself.
+    /// The queue's leader.
     pub leader: QueueLeader,
+    /// Whether `traffic` is the sum over all leaders. If not, each leader counts for itself.
+    pub spans_leaders: bool,
     /// Whether `counts` and `traffic` are known; see [`Broker::known_queue_counts`]. If not, they
     /// are zero.
     pub is_known: bool,
@@ -64,6 +66,7 @@ impl Broker {
             };
             let stats = self.known_stats(&queue, source);
             let (counts, traffic) = stats.unwrap_or_default();
+            let totals = stats.and_then(|_| self.totals_of_all_leaders(&queue));
             let (overfull_ms, is_blocking) = if queue.admission.is_unrestricted() {
                 (0, false)
             } else {
@@ -81,7 +84,8 @@ impl Broker {
                     leader,
                     is_known: stats.is_some(),
                     counts,
-                    traffic,
+                    spans_leaders: totals.is_some(),
+                    traffic: totals.map_or(traffic, |(totals, _)| totals.traffic),
                     id_range: has_messages.then(|| QueueIdRange::of(&queue)).flatten(),
                     overfull_ms,
                     is_blocking,

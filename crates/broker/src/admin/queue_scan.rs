@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use broker_core::Millis;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
+use broker_core::wait_times::WaitTimes;
 use rustc_hash::FxHashSet;
 
 use super::QueueSelection;
@@ -29,6 +30,8 @@ pub struct QueueScan {
     pub traffic: [QueueTraffic; QueueKind::ALL.len()],
     /// The time that queues have spent at prefetch while this node led them, also deleted ones.
     pub time_at_prefetch: Millis,
+    /// The time until the first delivery by this node, also in deleted queues.
+    pub waits: WaitTimes,
     /// The bytes of the messages in memory.
     pub resident_bytes: u64,
     /// The messages that are on disk only.
@@ -46,6 +49,7 @@ impl Broker {
         let mut scan = QueueScan {
             traffic: QueueKind::ALL.map(|kind| self.traffic_of_deleted_queues(kind)),
             time_at_prefetch: Millis(stats.deleted_at_prefetch_ms.load(Ordering::Relaxed)),
+            waits: *stats.deleted_waits.lock(),
             ..QueueScan::default()
         };
         let led = self.led_drivers();
@@ -56,6 +60,7 @@ impl Broker {
                     let state = state.lock();
                     if !state.is_deleted() {
                         scan.time_at_prefetch.0 += state.clients.at_prefetch.total(now).0;
+                        scan.waits += state.waits();
                     }
                     scan.resident_bytes += state.memory.resident_bytes();
                     scan.paged_messages += state.paged_messages();

@@ -340,6 +340,7 @@ impl ChannelState {
     /// Adds the counters of the closed channel to those of the node.
     pub(crate) fn record_close(&self, stats: &Stats) {
         self.publish_closed(stats);
+        self.record_publishes(stats);
         let session = &self.connection;
         stats.traffic.channel_closed(ClosedChannel {
             vhost: &session.options.vhost,

@@ -126,6 +126,11 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     };
     match job.retention {
         DeadLetterRetention::None => {
+            queue.add_dead_letter_to_history(
+                &engine.context,
+                job.removal(),
+                (job.reason, if_dropped),
+            );
             queue.count_dead_letter(&engine.context, (job.reason, strategy), if_dropped);
         }
         DeadLetterRetention::UntilStored => {
@@ -242,7 +247,14 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
         part.admit_internal(engine, &message);
     }
     let attempt = (attempt_of(job), progress);
-    engine.send_dead_letter(queue, attempt, &parts, &letter.meta, &message);
+    engine.send_dead_letter(
+        queue,
+        attempt,
+        job.removal(),
+        &parts,
+        &letter.meta,
+        &message,
+    );
     engine.context.stats.counters.dead_lettered();
     Ok(())
 }

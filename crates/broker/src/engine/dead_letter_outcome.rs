@@ -20,6 +20,7 @@ use crate::log::completion::{
 use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
 use crate::stats::deaths::DeathStrategy;
+use crate::stats::history::{DESTINATIONS_MAX, Removal};
 use crate::stats::incidents::DeadLetterFailure;
 
 impl Engine {
@@ -28,19 +29,25 @@ impl Engine {
         &self,
         source: &Arc<Queue>,
         (attempt, progress): (DeadLetterAttempt, RepublishProgress),
+        mut removal: Removal,
         parts: &[Arc<Route>],
         meta: &EntryMeta,
         message: &NewMessage<'_>,
     ) {
         if parts.is_empty() {
             // It was a direct reply, or the queues that refused it earlier are no longer targets.
-            return self.finish_dead_letter(source, attempt, RemovalReason::DeadLettered);
+            return self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLettered);
         }
+        let targets = parts
+            .iter()
+            .flat_map(|part| part.queues())
+            .take(DESTINATIONS_MAX);
+        removal.destinations = targets.map(|queue| queue.name.to_string()).collect();
         if attempt.retention != DeadLetterRetention::UntilConfirmed {
             self.context.dead_letters_in_flight.submit();
         }
         let outcomes: u32 = parts.iter().map(|part| part.outcome_count()).sum();
-        let receipt = DeadLetterReceipt::new(source.id, attempt, progress, outcomes);
+        let receipt = DeadLetterReceipt::new(source.id, attempt, progress, removal, outcomes);
         let (receipt, mut turn) = (Arc::new(receipt), TransientBatch::default());
         for part in parts {
             part.send(self, meta, message, &mut turn, || Completion::DeadLetter {
@@ -65,13 +72,13 @@ impl Engine {
     }
 
     fn apply_outcomes(&self, source: &Arc<Queue>, receipt: &DeadLetterReceipt) {
-        let attempt = receipt.attempt;
+        let (attempt, mut removal) = (receipt.attempt, receipt.removal.clone());
         let Some(accepted) = receipt.take_partial_result() else {
             let outcome = match attempt.fallback {
                 Some(_) => RemovalReason::DefaultDeadLetterQueue,
                 None => RemovalReason::DeadLettered,
             };
-            return self.finish_dead_letter(source, attempt, outcome);
+            return self.finish_dead_letter(source, attempt, removal, outcome);
         };
         let mut progress = receipt.progress.clone();
         match attempt.retention {
@@ -82,7 +89,10 @@ impl Engine {
                 self.hold_dead_letter(source, attempt, DeadLetterFailure::Refused);
             }
             _ if !accepted.is_empty() || progress.is_accepted() || progress.replied => {
-                self.finish_dead_letter(source, attempt, RemovalReason::DeadLettered);
+                let targets = accepted.iter().filter_map(|id| self.context.queue(*id));
+                let names = targets.map(|queue| queue.name.to_string());
+                removal.destinations = names.take(DESTINATIONS_MAX).collect();
+                self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLettered);
             }
             DeadLetterRetention::UntilStored => {
                 progress.is_refused = true;
@@ -92,7 +102,7 @@ impl Engine {
                 });
             }
             DeadLetterRetention::None => {
-                self.finish_dead_letter(source, attempt, RemovalReason::DeadLetterRefused);
+                self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLetterRefused);
             }
         }
     }
@@ -102,8 +112,10 @@ impl Engine {
         &self,
         source: &Arc<Queue>,
         attempt: DeadLetterAttempt,
+        removal: Removal,
         outcome: RemovalReason,
     ) {
+        source.add_dead_letter_to_history(&self.context, removal, (attempt.reason, outcome));
         let strategy = attempt.fallback.unwrap_or(DeathStrategy::AtMostOnce);
         let death = match attempt.retention {
             DeadLetterRetention::None => {

@@ -148,7 +148,7 @@ pub(crate) fn release(
         } else {
             RemovalReason::DeadLetterUnroutable
         };
-        engine.finish_dead_letter(store, attempt_of(job), outcome);
+        engine.finish_dead_letter(store, attempt_of(job), job.removal(), outcome);
         return Ok(());
     }
     let now = clock::now();
@@ -166,7 +166,14 @@ pub(crate) fn release(
         is_moved: false,
     };
     let parts = route.parts(engine, &progress);
-    engine.send_dead_letter(store, (attempt_of(job), progress), &parts, &meta, &message);
+    engine.send_dead_letter(
+        store,
+        (attempt_of(job), progress),
+        job.removal(),
+        &parts,
+        &meta,
+        &message,
+    );
     Ok(())
 }
 

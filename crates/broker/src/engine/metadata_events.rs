@@ -11,6 +11,7 @@ use broker_core::{Refusal, VhostName};
 
 use super::{Engine, delayed};
 use crate::queue::Queue;
+use crate::stats::history::Subject;
 
 /// The most arguments of one declaration that are logged by name.
 const ARGUMENTS_LOGGED_MAX: usize = 10;
@@ -76,6 +77,8 @@ impl Engine {
                 }
                 MetadataEvent::ExchangeDeleted { record, .. } => {
                     self.recent_histories.remove(&record.vhost, &record.name);
+                    let subject = Subject::Exchange(record.vhost.clone(), record.name.clone());
+                    self.context.stats.histories.remove(&subject);
                     if let Some(store) = record.delay_store {
                         self.remove_queue(store);
                     }
@@ -147,6 +150,7 @@ impl Engine {
         self.context.stats.traffic.vhost_deleted(vhost);
         self.context.stats.incidents.remove_vhost(vhost);
         self.context.stats.removals.remove_vhost(vhost);
+        self.context.stats.histories.remove_vhost(vhost);
         let refusal = Refusal::VhostDeleted {
             vhost: vhost.clone(),
         };

@@ -22,6 +22,7 @@ use crate::format::ids::stream_of;
 use crate::log::{LOCAL_GROUP, remote_group_id};
 use crate::queue::observer::QueueEvent;
 use crate::queue::{Queue, QueueDriver, QueueRole};
+use crate::stats::history::Subject;
 
 impl Engine {
     /// Registers a newly declared queue. In a cluster, messages for it may have arrived already and
@@ -142,6 +143,10 @@ impl Engine {
                 .queue_deleted(queue.kind, traffic);
         }
         queue.close(&self.context);
+        let stats = &self.context.stats;
+        let waits = queue.with_state(|state| state.waits());
+        *stats.deleted_waits.lock() += waits.unwrap_or_default();
+        stats.histories.remove(&Subject::Queue(id));
         if let Some(cluster) = self.cluster() {
             cluster.cancel_attached(id);
             self.context.redeliveries.forget_queue(id);

@@ -142,6 +142,7 @@ pub(crate) fn restore_batch(
                             state.load_below(id.0 + 1)?;
                             let load = Load::of(entry.bytes, blob_len.into());
                             queue.record_stored_arrivals(state, meta.published_at, load);
+                            state.record_arrival_time(id, meta.published_at);
                             restore_entry(&queue, state, entry);
                             if let Some(read) = read {
                                 state.machine.restore_attributes(

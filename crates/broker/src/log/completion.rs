@@ -14,6 +14,7 @@ use super::RemovalBatchId;
 use super::republish_progress::RepublishProgress;
 use crate::client::channel_state::ChannelState;
 use crate::stats::deaths::DeathStrategy;
+use crate::stats::history::Removal;
 
 /// Identifies who is notified of the outcome of a staged message.
 pub(crate) enum Completion {
@@ -227,6 +228,8 @@ pub(crate) struct DeadLetterReceipt {
     pub(crate) attempt: DeadLetterAttempt,
     /// The progress of earlier attempts.
     pub(crate) progress: RepublishProgress,
+    /// The entry for the source queue's history.
+    pub(crate) removal: Removal,
     /// The targets that have accepted the message in this attempt.
     accepted: Mutex<Vec<QueueId>>,
     pending: AtomicU32,
@@ -238,12 +241,14 @@ impl DeadLetterReceipt {
         queue: QueueId,
         attempt: DeadLetterAttempt,
         progress: RepublishProgress,
+        removal: Removal,
         outcome_count: u32,
     ) -> Self {
         Self {
             queue,
             attempt,
             progress,
+            removal,
             accepted: Mutex::default(),
             pending: AtomicU32::new(outcome_count),
             rejected: AtomicBool::new(false),

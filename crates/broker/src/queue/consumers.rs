@@ -17,6 +17,7 @@ use rustc_hash::FxHashMap;
 use super::context::QueueContext;
 use super::delivery_records::DeliveryRecords;
 use super::demand::DemandSignal;
+use super::history::Initiator;
 use super::{Deferred, Queue, QueueRole};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
@@ -280,8 +281,10 @@ impl Queue {
         let consumers = Vec::from_iter(state.machine.consumers_of(channel));
         let (machine, effects) = state.machine_and_effects();
         machine.detach(now, channel, cause, effects);
-        state.clients.channels.remove(&channel);
+        deferred.initiator = Initiator::Channel(channel);
         self.run(context, now, &mut state, deferred);
+        deferred.initiator = Initiator::Other;
+        state.clients.channels.remove(&channel);
         for consumer in &consumers {
             state.clients.remove_consumer(*consumer);
         }

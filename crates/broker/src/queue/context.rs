@@ -31,11 +31,12 @@ use super::timers::Timers;
 use super::{Queue, QueueDriver};
 use crate::base::data_dir::DataDir;
 use crate::base::fatal::NodeFailure;
-use crate::base::offload;
+use crate::base::{clock, offload};
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
 use crate::client::outbox_spill::OutboxSpill;
+use crate::client::publishing::PublishingChannels;
 use crate::client::trace::Firehose;
 use crate::client::unacked_quota::UnackedQuotas;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
@@ -67,6 +68,7 @@ pub(crate) struct QueueContext {
     pub(crate) failure: NodeFailure,
     pub(crate) dead_letters_in_flight: DeadLettersInFlight,
     pub(crate) stats: Stats,
+    pub(crate) publishing: PublishingChannels,
     pub(super) observer: Option<Arc<dyn QueueObserver>>,
     /// Queues with dead letters that could not be published yet.
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
@@ -120,6 +122,7 @@ impl QueueContext {
             failure: NodeFailure::default(),
             dead_letters_in_flight: DeadLettersInFlight::default(),
             stats: Stats::default(),
+            publishing: PublishingChannels::default(),
             observer,
             holding_dead_letters: Mutex::default(),
             queues_to_check: Mutex::default(),
@@ -232,6 +235,16 @@ impl QueueContext {
         } else {
             holding.remove(&queue)
         };
+    }
+
+    /// Drops what is too old for the histories, and what they and the totals have of deleted queues.
+    pub(crate) fn expire_histories(&self) {
+        // Other nodes may have reported queues that this one is about to learn of.
+        let exists = |queue: QueueId| self.is_starting() || self.has_queue(queue);
+        self.over_all_queues(|| {
+            self.stats.histories.expire(clock::now(), exists);
+            self.stats.totals.retain(exists);
+        });
     }
 
     /// Reports an event in a queue that an operator may want to investigate.

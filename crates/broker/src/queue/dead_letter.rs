@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use super::context::QueueContext;
+use super::history::Initiator;
 use super::observer::QueueEvent;
 use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
@@ -21,6 +22,7 @@ use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::log::completion::DeadLetterRetention;
 use crate::log::republish_progress::{ProgressTable, RepublishDestination, RepublishProgress};
 use crate::stats::deaths::DeathStrategy;
+use crate::stats::history::{Removal, RemovalCause};
 use crate::stats::incidents::{DeadLetterFailure, IncidentKind};
 
 /// A dead letter that the state machine has asked to publish.
@@ -84,6 +86,7 @@ impl Queue {
         deferred: &mut Deferred,
     ) {
         let mut is_removed = false;
+        deferred.initiator = Initiator::DeadLetter(entry);
         self.with_machine(context, deferred, |machine, _, effects| {
             is_removed = machine.entry(entry).is_some();
             machine.remove_dead_letters(&[entry], outcome, effects);
@@ -278,6 +281,19 @@ pub(crate) struct DeadLetterJob {
     pub(crate) history: Option<Box<DeliveryHistory>>,
     /// The progress of earlier attempts.
     pub(crate) progress: RepublishProgress,
+}
+
+impl DeadLetterJob {
+    /// Returns its entry for the removal history, which still lacks the outcome.
+    pub(crate) fn removal(&self) -> Removal {
+        let blob = self.loaded.as_ref().and_then(LoadedBlob::blob);
+        let cause = RemovalCause::Died(self.reason, RemovalReason::DeadLettered);
+        let client = self.history.as_ref().and_then(|own| own.client.as_deref());
+        Removal {
+            client: client.map(str::to_owned),
+            ..Removal::single(clock::now(), cause, blob.map(|blob| blob.properties))
+        }
+    }
 }
 
 /// The dead letters of a queue that are not published yet. Only one thread at a time publishes

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use amqp::{Properties, PropertiesBuilder, Value};
 use broker_core::queue::{ConsumerId, Delivery, Effect, EntryId, QueueMachine};
 use broker_core::settings::QueueKind;
-use broker_core::{ConsumerTag, push_in_place};
+use broker_core::{ConsumerTag, Timestamp, push_in_place};
 use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -38,6 +38,7 @@ struct PreparedDeliveries<'a> {
 pub(crate) fn deliver(
     queue: &Arc<Queue>,
     context: &QueueContext,
+    now: Timestamp,
     state: &mut QueueState,
     effects: &[Effect<MessageRef>],
     copies: &mut Vec<TraceCopy>,
@@ -77,6 +78,9 @@ pub(crate) fn deliver(
         edited,
         unreadable,
     } = prepare(queue.kind, &clients.tags, (deliveries, count), &read);
+    if let Some(arrivals) = &mut state.arrivals {
+        arrivals.count_waits(now, &deliveries);
+    }
     for (at, properties) in &edited {
         if let Outgoing::Deliver { message, .. } = &mut out[*at] {
             message.properties = properties;

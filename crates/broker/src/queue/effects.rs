@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueDeleteReason;
 use broker_core::queue::{ChannelId, Effect, EnqueueRefusal, EntryId, RemovalReason};
+use broker_core::{ConsumerTag, Timestamp};
 
 use super::context::QueueContext;
 use super::dead_letter::DeadLetterEffect;
@@ -24,6 +24,7 @@ impl Queue {
     pub(super) fn execute_effects(
         self: &Arc<Self>,
         context: &QueueContext,
+        now: Timestamp,
         state: &mut QueueState,
         deferred: &mut Deferred,
     ) -> Vec<UnreadableDelivery> {
@@ -31,13 +32,24 @@ impl Queue {
             return Vec::new();
         }
         let mut effects = std::mem::take(state.scratch.effects());
-        if effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
+        let are_routine = effects.iter().all(is_delivery_or_ack);
+        if !are_routine || state.machine.records_acks() {
+            self.add_effects_to_history(context, state, &mut effects, (now, deferred.initiator));
+        }
+        if !are_routine && effects.iter().any(|one| matches!(one, Effect::TimedOut(_))) {
             deferred
                 .timed_out
                 .extend(self.timeout_incidents(state, &effects));
             self.withdraw_timed_out(context, state, &effects);
         }
-        let unreadable = deliver(self, context, state, &effects, &mut deferred.trace_copies);
+        let unreadable = deliver(
+            self,
+            context,
+            now,
+            state,
+            &effects,
+            &mut deferred.trace_copies,
+        );
         let acked_before = state.clients.traffic.ack;
         for effect in effects.drain(..) {
             self.execute_effect(context, state, effect, deferred);
@@ -202,6 +214,18 @@ impl Queue {
         };
         context.report_incident(self, kind);
     }
+}
+
+#[inline(always)]
+fn is_delivery_or_ack(effect: &Effect<MessageRef>) -> bool {
+    matches!(
+        effect,
+        Effect::Deliver(_)
+            | Effect::Removed {
+                why: RemovalReason::Acked | RemovalReason::AutoAcked,
+                ..
+            }
+    )
 }
 
 /// Returns the death reason of a message that was removed without being dead-lettered.

@@ -113,6 +113,7 @@ impl Queue {
             published += u64::from(!blob.dead_lettered);
         }
         state.arrived.add(arrived);
+        state.record_arrival_time(row.first_id, now);
         state.clients.traffic.publish += published;
         if row.persistent || self.kind == QueueKind::Quorum {
             self.record_stored_arrivals(state, now, arrived);
@@ -192,7 +193,7 @@ impl Queue {
         let machine = &state.machine;
         let stored = || MessageVolume::stored(self.kind, &machine.counts());
         let arrivals = state.arrivals.get_or_insert_default();
-        arrivals.record(at, arrived, stored);
+        arrivals.stored.record(at, arrived, stored);
     }
 
     /// Expires the messages that are due on arrival. Any consumer that was ready has already

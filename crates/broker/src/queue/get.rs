@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{EntryId, EntryState, FetchedMessage, QueueError};
+use broker_core::Timestamp;
+use broker_core::queue::{
+    Delivery, EntryId, EntryState, FetchedMessage, QueueError, RemovalReason,
+};
 
 use super::QueueState;
 use super::context::QueueContext;
@@ -12,6 +15,7 @@ use crate::base::clock;
 use crate::base::limits::DISPATCH_SLICE;
 use crate::client::channel_state::ChannelState;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::stats::history::RemovalCause;
 
 /// A message taken by `basic.get`.
 pub(crate) struct Fetched {
@@ -86,6 +90,8 @@ impl Queue {
             // rabbitmq: expired messages behind the fetched one are removed at once.
             machine.expire(now, effects);
             got.ready_left = machine.counts().ready;
+            state.clients.add_channel(channel);
+            self.record_get(context, now, &mut state, &got.delivery);
             self.before_delivery(context, &mut state, &got.delivery, loaded.is_some());
             fetched = loaded.map(|loaded| Fetched { got, loaded });
             break;
@@ -97,7 +103,6 @@ impl Queue {
                     .redeliveries
                     .record(self.id, channel.id, entry, count);
             }
-            state.clients.add_channel(channel);
             state
                 .clients
                 .traffic
@@ -112,6 +117,23 @@ impl Queue {
         }
         self.run(context, now, &mut state, deferred);
         Ok(fetched)
+    }
+
+    /// Counts the wait of a fetched message, and adds it to the history if it leaves the queue.
+    fn record_get(
+        &self,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        got: &Delivery<MessageRef>,
+    ) {
+        if let Some(arrivals) = &mut state.arrivals {
+            arrivals.count_waits(now, &[got]);
+        }
+        if got.no_ack && state.machine.records_acks() {
+            let cause = RemovalCause::Removed(RemovalReason::AutoAcked);
+            self.add_message_to_history(context, state, &got.content, cause, Some(got.channel));
+        }
     }
 
     /// Exempts the channel's reservations from the consumer timeout.

@@ -237,9 +237,9 @@ impl QueueState {
     /// Replaces the state machine with one that has no consumers or unacked deliveries, and applies
     /// the recorded delivery states to it.
     pub(crate) fn replace_machine(&mut self, machine: QueueMachine<MessageRef>) {
+        self.reset_balance();
         self.machine = machine;
         self.machine.empty_token_bucket();
-        self.reset_balance();
         for (id, counted) in self.checkpoint.delivery_states() {
             counted.restore(&mut self.machine, id);
         }

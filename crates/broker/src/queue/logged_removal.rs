@@ -18,6 +18,7 @@ use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::format::batch::RemovalRequest;
 use crate::format::message_ref::MessageRef;
+use crate::stats::history::{REMOVALS_KEPT_MAX, RemovalCause};
 
 /// How many results a node remembers. A request is repeated only within seconds.
 const RESULTS_MAX: usize = 4_096;
@@ -207,10 +208,22 @@ impl Queue {
         self.restore_key_decisions(&decisions)?;
         let applied = self.with_state_unloaded(|state| {
             let mut removed = 0;
+            let are_listed =
+                request.bound.is_none() && decisions.forgotten.len() < REMOVALS_KEPT_MAX;
             for id in decisions.forgotten {
+                if is_own
+                    && are_listed
+                    && let Some(entry) = state.machine.entry(id)
+                {
+                    let cause = RemovalCause::Removed(reason_of(request));
+                    self.add_message_to_history(context, state, &entry.content, cause, None);
+                }
                 removed += u64::from(self.remove_committed(context, state, id)?);
             }
             if is_own && removed > 0 {
+                if !are_listed {
+                    self.add_count_to_history(context, reason_of(request), removed);
+                }
                 self.count_committed_removals(context, state, reason_of(request), removed);
                 self.report_size(context, clock::now(), state);
             }
@@ -234,6 +247,7 @@ impl Queue {
             letters.progress.remove(id);
         }
         state.memory.remove(&content);
+        state.release_arrival_times();
         let is_stored = matches!(content, MessageRef::Stored(_));
         state.checkpoint.record_removal(id, is_stored);
         if let Some((tier, location)) = content.segment_location() {

@@ -12,6 +12,7 @@
 mod announced;
 mod clock_rule;
 pub(super) mod clocks;
+mod evidence;
 pub(super) mod latency;
 pub(super) mod queue_balance;
 pub(crate) mod queue_depth;
@@ -204,6 +205,7 @@ impl Gossip {
                 }
             }
             Wire::TimeAtPrefetch(rows) => self.stats.receive_time_at_prefetch(from, rows),
+            Wire::Evidence { counts, histories } => evidence::receive(engine, &counts, histories),
             Wire::QueueBalances(rows) => self.balances.receive(from, rows),
             Wire::QueueDepth {
                 queue,

@@ -296,6 +296,7 @@ impl Replication {
             | Wire::ExtendedQueueStats(_)
             | Wire::TimeAtPrefetch(_)
             | Wire::QueueBalances(_)
+            | Wire::Evidence { .. }
             | Wire::QueueDepth { .. }
             | Wire::StreamReports(_)
             | Wire::ClockReport { .. }

@@ -36,6 +36,8 @@ use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::queue::admission::LeaderState;
 use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::resources::disk_limits::DiskHolds;
+use crate::stats::history::HistoryUpdate;
+use crate::stats::totals::RunCounts;
 
 pub(super) const VERSION: u8 = 1;
 
@@ -532,6 +534,11 @@ pub(super) enum Wire {
     },
     /// The bytes per second that publishers must keep to while the sender pages out.
     PagingRate(Option<u64>),
+    /// Counts and histories that the sender or another node has recorded.
+    Evidence {
+        counts: Vec<(QueueId, RunCounts)>,
+        histories: Vec<HistoryUpdate>,
+    },
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

@@ -47,6 +47,7 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         Wire::StreamReports(reports) => reports
             .iter()
             .all(|report| report.largest() <= QUEUE_COUNT_MAX),
+        Wire::Evidence { counts, .. } => counts.iter().all(|(_, own)| own.is_valid()),
         Wire::TimeAtPrefetch(queues) => queues.iter().all(|(_, ms, _)| *ms <= QUEUE_COUNT_MAX),
         Wire::ChannelClient { client_name, .. } => client_name.len() <= CLIENT_NAME_BYTES_MAX,
         Wire::TenantUsage(tenants) => tenants.iter().all(|(_, open)| {

@@ -199,7 +199,10 @@ impl Channel {
         self.flush_batch();
         self.transient.flush(&self.node.engine);
         self.flush_settles();
-        self.publish_counts.flush(&self.state);
+        if !self.publish_counts.is_empty() {
+            self.publish_counts.flush(&self.state);
+            self.node.context().publishing.add(&self.state);
+        }
         self.send_due_confirms();
         if std::mem::take(&mut self.cancels_held) {
             self.state.send_deferred_cancels();

@@ -91,7 +91,18 @@ struct ExchangePublishEntry {
     counts: ExchangePublishCounts,
     /// The value of `flushes` at the last publish to this exchange.
     last_flush: u64,
-    to_queues: FxHashMap<QueueId, u64>,
+    /// The messages routed to each queue, and how many of them its history has.
+    to_queues: FxHashMap<QueueId, (u64, u64)>,
+    /// The dropped and the returned messages that the exchange's history has.
+    recorded_unroutable: [u64; 2],
+}
+
+/// A channel's publishes that the histories do not have yet.
+#[derive(Default)]
+pub(crate) struct UnrecordedPublishes {
+    pub(crate) to_queues: Vec<(QueueId, u64)>,
+    /// An exchange, whether it returned the messages, and their number.
+    pub(crate) unroutable: Vec<(Arc<ExchangeTraffic>, bool, u64)>,
 }
 
 /// A channel's publish counts for one exchange.
@@ -124,8 +135,44 @@ impl PublishTraffic {
         to.counts += counts;
         to.last_flush = self.flushes;
         for queue in queues {
-            *bounded_entry(&mut to.to_queues, queue) += counts.published;
+            bounded_entry(&mut to.to_queues, queue).0 += counts.published;
         }
+    }
+
+    pub(crate) fn mark_unroutable_recorded(
+        &mut self,
+        exchange: &Arc<ExchangeTraffic>,
+        is_returned: bool,
+    ) {
+        let to = bounded_entry(&mut self.exchanges, Arc::as_ptr(exchange) as usize);
+        to.exchange.get_or_insert_with(|| Arc::clone(exchange));
+        to.recorded_unroutable[usize::from(is_returned)] += 1;
+    }
+
+    pub(crate) fn take_unrecorded(&mut self) -> UnrecordedPublishes {
+        let mut new = UnrecordedPublishes::default();
+        for to in self.exchanges.values_mut() {
+            for (queue, (count, recorded)) in &mut to.to_queues {
+                if *count > *recorded {
+                    new.to_queues.push((*queue, *count - *recorded));
+                    *recorded = *count;
+                }
+            }
+            for (is_returned, count) in [(false, to.counts.dropped), (true, to.counts.returned)] {
+                let recorded = &mut to.recorded_unroutable[usize::from(is_returned)];
+                if let Some(exchange) = &to.exchange
+                    && count > *recorded
+                {
+                    new.unroutable
+                        .push((Arc::clone(exchange), is_returned, count - *recorded));
+                    *recorded = count;
+                }
+            }
+        }
+        // The order of the exchanges depends on their addresses, and a simulation must be repeatable.
+        new.to_queues.sort_unstable();
+        new.unroutable.sort_by_key(|(exchange, ..)| exchange.id);
+        new
     }
 
     /// Returns the counts by exchange. The channel's `unconfirmed` publishes are attributed to the
@@ -148,7 +195,7 @@ impl PublishTraffic {
                 to_queues: to
                     .to_queues
                     .iter()
-                    .map(|(id, count)| (*id, *count))
+                    .map(|(id, (count, _))| (*id, *count))
                     .collect(),
             })
         });

@@ -59,7 +59,7 @@ impl ExchangeTraffic {
         }
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.name
     }
 

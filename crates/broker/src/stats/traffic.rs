@@ -162,6 +162,10 @@ pub(crate) struct ChannelTraffic {
     pub(crate) drop_unroutable: SingleWriterCounter,
     pub(crate) sizes: SizeHistogram,
     pub(crate) sent: Mutex<PublishTraffic>,
+    /// Whether the channel is among the `PublishingChannels`.
+    pub(crate) is_listed: AtomicBool,
+    /// The unroutable messages that got their own entry in a history during this second.
+    pub(crate) unroutable_recorded: AtomicU64,
 }
 
 /// A channel's modes, prefetch count and open transaction size. Its task stores them here so that

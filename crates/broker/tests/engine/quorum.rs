@@ -295,7 +295,7 @@ async fn a_word_on_a_delivery_that_is_not_out_comes_back_and_a_bad_one_is_refuse
     );
 }
 
-async fn set_policy(broker: &Broker, definition: &[(&str, PolicyValue)]) {
+pub(crate) async fn set_policy(broker: &Broker, definition: &[(&str, PolicyValue)]) {
     let definition = definition
         .iter()
         .map(|(key, value)| (Box::from(*key), value.clone()));

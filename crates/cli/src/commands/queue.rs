@@ -1,8 +1,10 @@
 //! `sluicectl queue`: shows what limits a queue, its settings and their sources, and its disk
 //! usage. Also pauses and resumes it, and lists and deletes a stream's named offsets.
 
+use std::time::UNIX_EPOCH;
+
 use clap::{Args, Subcommand};
-use management_api::{ConsumerLoad, QueueWhyWithBalance, api_path};
+use management_api::{ConsumerLoad, QueueDiagnosis, QueueWhyWithBalance, api_path};
 use serde_json::{Value, json};
 
 use crate::arguments::ObjectName;
@@ -129,8 +131,8 @@ impl QueueArgument {
     }
 }
 
-fn why_text(name: &str, diagnosis: &QueueWhyWithBalance) -> String {
-    let why = &diagnosis.why;
+fn why_text(name: &str, diagnosis: &QueueDiagnosis) -> String {
+    let why = &diagnosis.summary.why;
     let mut text = format!("{}: {}\n", escape::line(name), escape::line(&why.text));
     if let Some(next) = &why.next {
         text.push_str(&format!("  next: {}\n", escape::line(next)));
@@ -144,7 +146,53 @@ fn why_text(name: &str, diagnosis: &QueueWhyWithBalance) -> String {
         };
         table.push([format!("  {}", key.replace('_', " ")), shown]);
     }
-    text + &table.to_string() + &balance_text(diagnosis) + &consumers_text(&why.consumers)
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    text + &table.to_string()
+        + &balance_text(&diagnosis.summary)
+        + &activity_text(diagnosis, now_ms)
+        + &consumers_text(&why.consumers)
+}
+
+/// Says how long messages have waited, who has published, and since when all this was counted.
+fn activity_text(diagnosis: &QueueDiagnosis, now_ms: u64) -> String {
+    let age = |at_ms: u64| duration_ms(now_ms.saturating_sub(at_ms));
+    let mut text = String::new();
+    if let Some(waits) = &diagnosis.wait_times {
+        let (mut table, mut above_ms) = (Table::without_header(2), 0);
+        for bucket in &waits.buckets {
+            let range = match bucket.up_to_ms {
+                Some(ms) => format!("  up to {}", duration_ms(ms)),
+                None => format!("  over {}", duration_ms(above_ms)),
+            };
+            above_ms = bucket.up_to_ms.unwrap_or(above_ms);
+            if bucket.messages > 0 {
+                table.push([range, bucket.messages.to_string()]);
+            }
+        }
+        text.push_str(&format!("time until the first delivery:\n{table}"));
+    }
+    if let Some(since_ms) = diagnosis.counted_since_ms {
+        text.push_str(&format!("these counts cover the last {}\n", age(since_ms)));
+    }
+    if let Some(since_ms) = diagnosis.publishers_since_ms
+        && !diagnosis.publishers.is_empty()
+    {
+        let mut table = Table::new(["USER", "CONNECTION", "MESSAGES", "LAST PUBLISH"]);
+        for own in &diagnosis.publishers {
+            let last = format!("{} ago", age(own.last_at_ms));
+            table.push([
+                own.user.clone(),
+                own.client.clone(),
+                own.messages.to_string(),
+                last,
+            ]);
+        }
+        text.push_str(&format!(
+            "main publishers of the last {}:\n{table}",
+            age(since_ms)
+        ));
+    }
+    text
 }
 
 fn consumers_text(consumers: &[ConsumerLoad]) -> String {
@@ -239,6 +287,26 @@ mod tests {
         6 messages entered: 1 present, 5 removed
           acked           3  acknowledged
           delivery_limit  2  UNREQUESTED: dropped at the delivery limit
+        ");
+    }
+
+    #[test]
+    fn waits_and_publishers_say_since_when_they_count() {
+        let why = json!({
+            "verdict": "idle", "text": "", "figures": {}, "consumers": [],
+            "counted_since_ms": 0, "publishers_since_ms": 5_000,
+            "wait_times": {"messages": 3, "total_ms": 90, "buckets": [
+                {"up_to_ms": 1, "messages": 0}, {"up_to_ms": 10, "messages": 2}, {"messages": 1}]},
+            "publishers": [{"user": "ann", "client": "shop", "messages": 7, "last_at_ms": 124_960}],
+        });
+        insta::assert_snapshot!(activity_text(&from_value(why).unwrap(), 125_000), @r"
+        time until the first delivery:
+          up to 10 ms  2
+          over 10 ms   1
+        these counts cover the last 2 min 5 s
+        main publishers of the last 2 min 0 s:
+        USER  CONNECTION  MESSAGES  LAST PUBLISH
+        ann   shop               7  40 ms ago
         ");
     }
 

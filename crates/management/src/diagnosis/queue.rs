@@ -7,7 +7,9 @@ use broker::admin::QueueFlowView;
 use broker_core::Timestamp;
 use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::text::counted;
-use management_api::{Consumer, ConsumerLoad, QueueFlow, QueueWhy, QueueWhyWithBalance};
+use management_api::{
+    Consumer, ConsumerLoad, QueueDiagnosis, QueueFlow, QueueWhy, QueueWhyWithBalance,
+};
 use serde_json::{Value, json};
 
 use super::alarms::blocking_alarms;
@@ -65,7 +67,8 @@ pub(crate) async fn diagnose(
     record: Arc<QueueRecord>,
     clients: HashMap<u64, Consumer>,
     remote: Vec<Holds>,
-) -> Result<QueueWhyWithBalance> {
+) -> Result<QueueDiagnosis> {
+    let main = api.broker().main_publishers(record.id);
     // The diagnosis scans the queue's consumers, so it runs on the blocking pool.
     let group = group_views::of_queue(&api, record.id);
     let down = api
@@ -176,14 +179,23 @@ pub(crate) async fn diagnose(
                 .to_owned(),
         );
     }
-    Ok(QueueWhyWithBalance {
+    let mut diagnosis = QueueDiagnosis::new(QueueWhyWithBalance {
         why: rendered,
         message_balance: view.as_ref().map(render::message_balance),
         removal_reasons: view
             .as_ref()
             .map(render::removal_reasons)
             .unwrap_or_default(),
-    })
+    });
+    diagnosis.wait_times = view.as_ref().and_then(render::wait_times);
+    diagnosis.counted_since_ms = view.and_then(|view| view.counted_since).map(|at| at.0);
+    diagnosis.publishers_since_ms = Some(main.since.0);
+    diagnosis.publishers = main
+        .publishers
+        .into_iter()
+        .map(render::queue_publisher)
+        .collect();
+    Ok(diagnosis)
 }
 
 fn queue_load(

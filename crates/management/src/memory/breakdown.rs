@@ -51,7 +51,8 @@ pub(crate) fn breakdown(api: &Api) -> MemoryBreakdown {
     parts.insert("queue_procs".to_owned(), queues.classic);
     parts.insert("quorum_queue_procs".to_owned(), queues.quorum);
     parts.insert("stream_queue_procs".to_owned(), queues.stream);
-    let (history_bytes, _) = api.statistics().lock().sample_bytes();
+    let (sample_bytes, _) = api.statistics().lock().sample_bytes();
+    let history_bytes = sample_bytes + api.broker().history_bytes().0;
     parts.insert("mgmt_db".to_owned(), history_bytes);
     let rest = process
         .resident_bytes

@@ -16,7 +16,9 @@ const QUEUES_MAX: usize = 20;
 
 pub(crate) fn memory_tree(api: &Api) -> MemoryTree {
     let memory = api.broker().memory();
-    let (history_bytes, history_limit) = api.statistics().lock().sample_bytes();
+    let samples = api.statistics().lock().sample_bytes();
+    let removals = api.broker().history_bytes();
+    let (history_bytes, history_limit) = (samples.0 + removals.0, samples.1 + removals.1);
     let resident_bytes = ProcessStats::read(&api.options().data_dir).resident_bytes;
     let in_flight = in_flight_part(api);
     let named_bytes = memory.main.used + memory.staged + history_bytes + in_flight.bytes;
@@ -35,7 +37,7 @@ pub(crate) fn memory_tree(api: &Api) -> MemoryTree {
         ),
         MemoryPart {
             limit_bytes: Some(history_limit),
-            ..part("history", "Samples for rates and charts", history_bytes)
+            ..part("history", "Charts, removals and publishers", history_bytes)
         },
         in_flight,
         part(

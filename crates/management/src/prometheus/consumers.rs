@@ -1,11 +1,12 @@
 //! Metrics of the load on each queue's consumers: time at prefetch, the oldest unacknowledged
-//! delivery and ack latency.
+//! delivery, ack latency and the time that messages wait.
 
 use broker::admin::QueueView;
+use broker_core::wait_times::{WAIT_BUCKETS_MS, WaitTimes};
 use broker_core::{Millis, Timestamp};
 
-use super::exposition::Exposition;
 use super::exposition::MetricType::{Counter, Gauge};
+use super::exposition::{Exposition, SampleValue};
 use super::queues;
 use super::scope::Scope;
 use crate::base::time::now_ms;
@@ -15,6 +16,16 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     let views = queues::views(api, scope);
     let now = Timestamp(now_ms());
     write_at_prefetch(api, views, scope, out);
+    if scope.is_aggregated() {
+        write_waits(&scope.scan(api.broker()).waits, &[], out);
+    } else {
+        for view in views
+            .iter()
+            .filter(|view| view.waits != WaitTimes::default())
+        {
+            write_waits(&view.waits, &queues::labels(&view.record), out);
+        }
+    }
     super::work_queues::write(views, scope, out);
     let name = "sluicemq_queue_oldest_unacked_age_seconds";
     let help = "Age of the oldest unacknowledged delivery to a consumer, in seconds.";
@@ -26,6 +37,19 @@ pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     write_highest(views, scope, (name, help), out, |view| {
         view.highest_ack_latency
     });
+}
+
+fn write_waits(waits: &WaitTimes, labels: &[(&str, &str)], out: &mut Exposition) {
+    let bounds = WAIT_BUCKETS_MS.into_iter().map(|ms| seconds(Millis(ms)));
+    let classes: Vec<(f64, u64)> = bounds.zip(waits.messages).collect();
+    out.add_histogram(
+        "sluicemq_queue_wait_seconds",
+        "Time from the arrival of a message in its queue to its first delivery, in seconds.",
+        labels,
+        &classes,
+        waits.messages[WAIT_BUCKETS_MS.len()],
+        SampleValue::Float(seconds(Millis(waits.total_ms))),
+    );
 }
 
 /// Writes which queues are limited by prefetch, and for how long they have been.

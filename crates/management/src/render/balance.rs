@@ -7,10 +7,11 @@ use broker_core::queue::RemovalReason;
 use management_api::{MessageBalance, RemovalMeaning};
 
 pub(crate) fn message_balance(view: &QueueView) -> MessageBalance {
-    let removed = view.balance.removed.iter();
+    let balance = view.total_balance();
+    let removed = balance.removed.iter();
     MessageBalance {
-        entered: view.balance.entered,
-        present: view.balance.present,
+        entered: balance.entered,
+        present: balance.present,
         removed: removed
             .map(|(reason, messages)| (reason.name().to_owned(), messages))
             .collect(),
@@ -20,7 +21,7 @@ pub(crate) fn message_balance(view: &QueueView) -> MessageBalance {
 /// Returns the meaning of each reason in a queue's balance.
 pub(crate) fn removal_reasons(view: &QueueView) -> BTreeMap<String, RemovalMeaning> {
     let mut meanings = BTreeMap::new();
-    for (reason, _) in view.balance.removed.iter() {
+    for (reason, _) in view.total_balance().removed.iter() {
         let eviction = eviction_text(reason).filter(|_| view.record.is_default_dead_letter_queue);
         let meaning = RemovalMeaning {
             text: eviction.unwrap_or(removal_text(reason)).to_owned(),

@@ -64,8 +64,9 @@ pub(super) fn add_to_stats(view: &QueueView, figures: &mut QueueFigures) {
             why: why.to_string(),
             since: iso8601(since_ms),
         });
-    figures.messages_dead_lettered = by_reason(&view.deaths.dead_lettered);
-    figures.messages_dropped = by_reason(&view.deaths.dropped);
+    let deaths = view.totals().deaths;
+    figures.messages_dead_lettered = by_reason(&deaths.dead_lettered);
+    figures.messages_dropped = by_reason(&deaths.dropped);
     figures.late_settles = Some(view.counts.late_settles).filter(|late| *late > 0);
 }
 

@@ -212,7 +212,9 @@ fn add_rates(
     figures.messages_ready_details = length(READY);
     figures.messages_unacknowledged_details = length(UNACKED);
     figures.message_bytes_details = (detail == QueueDetail::Single).then(|| length(BYTES));
-    let traffic = view.map(|view| view.traffic.into()).unwrap_or_default();
+    let traffic = view
+        .map(|view| view.totals().traffic.into())
+        .unwrap_or_default();
     figures.idle_since = statistics.queue_idle_since_ms(record.id).map(iso8601);
     let counters = statistics.queue_readings(record.id, histories.messages);
     let counters = counters.with_values(&traffic_values(&traffic, &QueueCounts::default()));

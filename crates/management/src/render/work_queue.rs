@@ -11,7 +11,7 @@ pub(super) fn add_to_stats(view: &QueueView, figures: &mut QueueFigures) {
     let Some(settings) = &view.record.settings.work else {
         return;
     };
-    let (work, removed) = (&view.work, &view.balance.removed);
+    let (work, removed) = (&view.work, view.total_balance().removed);
     figures.deduplication = settings
         .deduplication
         .is_some()

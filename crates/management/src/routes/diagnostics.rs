@@ -8,7 +8,7 @@ use axum::extract::State;
 use broker_core::metadata::QueueRecord;
 use broker_core::{VhostName, value_checks};
 use management_api::{
-    Diagnosis, ExplainedSettings, PublisherWhy, QueueWhyWithBalance, RouteAnswer, RouteQuestion,
+    Diagnosis, ExplainedSettings, PublisherWhy, QueueDiagnosis, RouteAnswer, RouteQuestion,
     RoutedTo,
 };
 
@@ -33,7 +33,7 @@ pub(super) fn paths() -> RouteTable {
         .route("/diagnosis", get(diagnose_cluster).returns::<Diagnosis>())
         .route(
             "/queues/{vhost}/{queue}/why",
-            get(diagnose_queue).returns::<QueueWhyWithBalance>(),
+            get(diagnose_queue).returns::<QueueDiagnosis>(),
         )
         .route(
             "/queues/{vhost}/{queue}/settings",
@@ -66,15 +66,15 @@ async fn diagnose_queue(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
-) -> Result<Json<QueueWhyWithBalance>> {
+) -> Result<Json<QueueDiagnosis>> {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let mut rendered = diagnose_at_leader(api.clone(), record.clone()).await?;
-    explain_links(&api, &caller, &record, &mut rendered.why).await;
+    explain_links(&api, &caller, &record, &mut rendered.summary.why).await;
     Ok(Json(rendered))
 }
 
-async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhyWithBalance> {
+async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueDiagnosis> {
     if let Some(node) = api.broker().remote_leader_of(record.id) {
         let (vhost, queue) = (record.vhost.to_string(), record.name.to_string());
         if let Ok([rendered]) = peers::ask(&api, node, queries::Why { vhost, queue }).await {
@@ -90,7 +90,7 @@ pub(crate) async fn diagnose_for_peer(
     api: Api,
     vhost: &str,
     queue: &str,
-) -> Option<QueueWhyWithBalance> {
+) -> Option<QueueDiagnosis> {
     let vhost = VhostName::new(vhost);
     let record = {
         let metadata = api.broker().metadata();
@@ -101,7 +101,7 @@ pub(crate) async fn diagnose_for_peer(
 }
 
 /// Collects the queue's consumers and held channels from all nodes, and diagnoses it.
-async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhyWithBalance> {
+async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueDiagnosis> {
     let (clients, remote) = futures::future::join(
         consumers::all_with_ids(&api, ConsumerFilter::of_queue(&record)),
         queue_reports::remote_holds(&api, record.id),

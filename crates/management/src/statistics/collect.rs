@@ -20,6 +20,7 @@ use crate::base::time::now_ms;
 /// The sources of a queue's counters, besides the numbers of other nodes.
 const THIS_NODE: u32 = 0;
 const UNKNOWN_NODE: u32 = u32::MAX;
+const ALL_LEADERS: u32 = u32::MAX - 1;
 
 /// Runs one sampling pass. It does not read the broker while it has locked the statistics, so that
 /// their readers never wait for the broker's locks.
@@ -45,8 +46,8 @@ pub(super) struct CounterSnapshot {
     is_partial: bool,
     carried: Carried,
     /// The values are packed, because the allocator keeps the memory of a large pass for each thread
-    /// that has run one.
-    queues: Vec<(QueueId, QueueLeader, PackedValues<15>)>,
+    /// that has run one. The flag is `QueueSample::spans_leaders`.
+    queues: Vec<(QueueId, QueueLeader, bool, PackedValues<15>)>,
     /// The queues whose values are unknown.
     unknown_queues: Vec<QueueId>,
     /// The total time overfull of each queue that has any or is blocking, and whether it is.
@@ -128,7 +129,8 @@ impl CounterSnapshot {
         }
         let mut values = PackedValues::default();
         values.set(&traffic_values(&queue.traffic.into(), &queue.counts));
-        self.queues.push((queue.id, queue.leader, values));
+        self.queues
+            .push((queue.id, queue.leader, queue.spans_leaders, values));
     }
 
     /// Reads the values of the vhosts and their exchanges, and the totals of the node.
@@ -199,8 +201,9 @@ impl Statistics {
         self.carried = snapshot.carried;
         self.timeline.begin_pass(at_ms);
         let timeline = self.timeline;
-        for (queue, leader, values) in snapshot.queues {
+        for (queue, leader, spans_leaders, values) in snapshot.queues {
             let source = match leader {
+                _ if spans_leaders && !timeline.is_first_pass() => ALL_LEADERS,
                 QueueLeader::Local => THIS_NODE,
                 // At the first pass, the leader's statistics may not have arrived yet.
                 QueueLeader::Remote(node) if !timeline.is_first_pass() => node as u32,

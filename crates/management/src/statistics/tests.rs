@@ -12,6 +12,7 @@ fn queue(published: u64, ready: u64) -> QueueSample {
         id: QUEUE,
         leader: QueueLeader::Local,
         is_known: true,
+        spans_leaders: false,
         counts: QueueCounts {
             ready,
             ..QueueCounts::default()
@@ -164,6 +165,18 @@ fn unknown_values_leave_a_gap_until_it_is_an_hour_old() {
         pass(&mut statistics, &[queue(7, 7)]);
     }
     assert!(statistics.gaps.series(&QUEUE).is_none());
+}
+
+#[test]
+fn counters_that_span_leaders_lose_no_traffic_at_a_change() {
+    let led_by = |(node, published): (u64, u64)| QueueSample {
+        leader: QueueLeader::Remote(node),
+        spans_leaders: true,
+        ..queue(published, 0)
+    };
+    let statistics = sampled([(1, 0), (1, 0), (1, 10), (2, 400)].map(led_by));
+    let samples = values(&details(&statistics, PUBLISHED, 60, 5));
+    assert_eq!(samples, [400, 10, 0, 0]);
 }
 
 #[test]

@@ -49,6 +49,8 @@ async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
     assert_eq!(queue["message_balance"], balance);
     let why = admin.get("/api/queues/%2F/q/why").await.json();
     assert_eq!(why["message_balance"], balance);
+    assert_eq!(why["wait_times"]["messages"], 1);
+    assert!(why["counted_since_ms"].is_u64(), "{why}");
     let meaning = json!({"text": "dropped at the length limit", "unrequested": false});
     assert_eq!(why["removal_reasons"]["maxlen"], meaning);
     let totals = "/api/queues?disable_stats=true&enable_queue_totals=true";
@@ -74,6 +76,7 @@ async fn the_balance_is_in_the_queue_its_diagnosis_and_the_metrics() {
     for sample in [
         r#"sluicemq_messages_removed_total{reason="maxlen"} 1"#,
         r#"sluicemq_messages_removed_total{reason="acked"} 0"#,
+        "sluicemq_queue_wait_seconds_count 1",
     ] {
         assert!(metrics.lines().any(|line| line == sample), "{sample}");
     }

@@ -64,9 +64,12 @@ export function messageContent({ properties, payload, ...message }, state) {
 /**
  * @param {Death} death
  * @param {string} vhost
+ * @param {Message} [message]
  * @returns {Content[]}
  */
-function deathDetails(death, vhost) {
+function deathDetails(death, vhost, message) {
+  const { headers } = /** @type {{headers?: Table}} */ (message?.properties ?? {});
+  const client = headers?.['x-death-client'];
   /** @type {Column<unknown>[]} */
   const columns = [
     { title: 'Time', field: 'time', show: (moment) => optionalTime(moment) ?? '–' },
@@ -80,6 +83,7 @@ function deathDetails(death, vhost) {
       'First dead-lettered at': optionalTime(death.time),
       'Times for this reason': count(death.count),
       'Last consumer': death.consumer_tag,
+      'Failed by client': typeof client === 'string' ? client : undefined,
     }),
     death.attempts.length > 0 && table('Delivery attempts', columns, death.attempts),
   ];
@@ -119,7 +123,7 @@ export function messageDisclosure(queued, vhost) {
   const details = element('details', {}, summary);
   // A page of large payloads is slow to lay out, so the content is added when it is first opened.
   details.addEventListener('toggle', () => details.append(element('div', { class: 'stack' },
-    death && deathDetails(death, vhost),
+    death && deathDetails(death, vhost, message),
     message ? messageContent(message, queued.arrived ? { Offset: String(entry), Arrived: time(queued.arrived) } : {
       State: queued.state,
       Node: queued.node,

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::{Gossip, Host};
+use super::{Gossip, Host, evidence};
 use crate::base::{clock, offload};
 use crate::queue::Queue;
 use crate::queue::resident::ResidentCounts;
@@ -429,6 +429,12 @@ impl Gossip {
         });
     }
 
+    /// Sends the counts and histories that the next scan would, because the node is stopping.
+    pub(in crate::replication) fn send_last_evidence(&self, host: &impl Host) {
+        let context = &host.engine().context;
+        context.over_all_queues(|| evidence::send(host, context.queues.iter(), false));
+    }
+
     /// Sends the statistics of the queues that this node leads, among the `changed` ones or all.
     fn send_queue_stats(&self, host: &impl Host, changed: &[QueueId], scan: Scan) {
         let are_all = scan != Scan::Changed;
@@ -470,6 +476,14 @@ impl Gossip {
         let to_send = self.stats.take_changed(stats, scan);
         // After the queues are marked as unchanged, so that no later removal is missed.
         self.balances.send(host, &queues, are_all);
+        // A full scan lacks the changed queues that this node has just stopped leading.
+        let others = changed.iter().filter(|_| are_all);
+        let others = others.filter_map(|id| host.engine().context.queue(*id));
+        evidence::send(
+            host,
+            queues.iter().cloned().chain(others),
+            scan == Scan::Resend,
+        );
         for some in to_send.chunks(QUEUES_PER_MESSAGE) {
             let message = Wire::ExtendedQueueStats(some.iter().map(extended_row).collect());
             let times = prefetch_rows(clock::now(), some);

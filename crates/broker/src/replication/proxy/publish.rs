@@ -379,6 +379,7 @@ impl Replication {
                 is_lost |= queue.is_durable;
                 if is_plain {
                     queue.count_outside_balance(self.context(), RemovalReason::QueueUnreachable, 1);
+                    queue.add_count_to_history(self.context(), RemovalReason::QueueUnreachable, 1);
                 }
             }
             if is_lost {

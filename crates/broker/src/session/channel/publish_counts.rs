@@ -73,6 +73,17 @@ impl Channel {
             (true, true) => Unroutable::Returned,
             (true, false) => Unroutable::Dropped,
         };
+        if !matches!(unroutable, Unroutable::No)
+            && self.state.records_unroutable()
+            && let Some(exchange) = route.exchange()
+        {
+            let (stats, message) = (
+                &self.node.context().stats,
+                (publish.routing_key, publish.properties),
+            );
+            self.state
+                .record_unroutable(stats, exchange, message, publish.mandatory);
+        }
         self.count_routed(route, 1, unroutable);
     }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, EntryState, ReturnCause, Settlement};
+use broker_core::queue::{EntryId, EntryState, RemovalReason, ReturnCause, Settlement};
 use broker_core::{QueueName, Refusal};
 
 use super::Channel;
@@ -107,6 +107,7 @@ impl Channel {
             }
             QueueDriver::Transient | QueueDriver::Remote(_) => {}
         }
+        queue.add_request_to_history(context, RemovalReason::DiscardedByOperator, removed);
         Ok(removed)
     }
 

@@ -1,0 +1,67 @@
+//! What a queue knows about the arrival of its messages: their volume for the disk forecast, and their
+//! times for the histogram of waits. Followers note the times too, so that a new leader knows them.
+
+use broker_core::Timestamp;
+use broker_core::queue::{Delivery, EntryId};
+use broker_core::queue_forecast::RecentArrivals;
+use broker_core::wait_times::{ArrivalTimes, WaitTimes};
+
+use super::QueueState;
+use crate::format::message_ref::MessageRef;
+
+#[derive(Default)]
+pub(crate) struct Arrivals {
+    pub(crate) stored: RecentArrivals,
+    times: ArrivalTimes,
+    /// The waits that deliveries of this node have ended.
+    waits: Option<Box<WaitTimes>>,
+}
+
+impl Arrivals {
+    /// Counts the waits of the first deliveries among these, with one look-up for all that arrived together.
+    pub(super) fn count_waits(&mut self, now: Timestamp, mut rest: &[&Delivery<MessageRef>]) {
+        while let [first, later @ ..] = rest {
+            let (ids, arrived_at) = self.times.arrival_of(first.entry);
+            let mut messages = u64::from(!first.redelivered);
+            rest = later;
+            while let [next, later @ ..] = rest
+                && ids.contains(&next.entry.0)
+            {
+                messages += u64::from(!next.redelivered);
+                rest = later;
+            }
+            if let Some(at) = arrived_at {
+                self.waits
+                    .get_or_insert_default()
+                    .record(now.since(at), messages);
+            }
+        }
+    }
+}
+
+impl QueueState {
+    /// Notes when the messages from this id on arrive.
+    #[inline]
+    pub(crate) fn record_arrival_time(&mut self, first: EntryId, at: Timestamp) {
+        self.arrivals
+            .get_or_insert_default()
+            .times
+            .record(first, at);
+    }
+
+    /// Frees the arrival times if the queue is empty.
+    #[inline]
+    pub(super) fn release_arrival_times(&mut self) {
+        if let Some(arrivals) = &mut self.arrivals
+            && arrivals.times.is_allocated()
+            && self.machine.counts().messages() == 0
+        {
+            arrivals.times.clear();
+        }
+    }
+
+    pub(crate) fn waits(&self) -> WaitTimes {
+        let waits = self.arrivals.as_ref().and_then(|own| own.waits.as_deref());
+        waits.copied().unwrap_or_default()
+    }
+}
