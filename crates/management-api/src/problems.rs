@@ -34,6 +34,7 @@ pub struct Problem {
     /// `auth-backend-failing`, `certificate-expiring`, `reload-failed`, `settings-differ`,
     /// `node-slow`, `node-drained`, `in-flight-memory`, `cluster-too-small`, `files-damaged`,
     /// `disk-saturated`, `replica-differs`, `clock-differs`, `files-superseded`,
+    /// `restart-needed`, `unknown-chart-values`,
     /// `files-await-consent`, `files-drift`.
     /// For all unavailable replica groups together: `no-majority`.
     /// For a virtual host: `vhost-disk-limit`, `object-memory`. For a queue: `publishers-refused`,

@@ -37,6 +37,8 @@ pub(crate) enum Kind {
     FilesAwaitConsent,
     FilesDrift,
     SettingsDiffer,
+    RestartNeeded,
+    UnknownChartValues,
     DiskSaturated,
     NodeSlow,
     ClockDiffers,
@@ -80,6 +82,8 @@ impl Kind {
         Self::FilesAwaitConsent,
         Self::FilesDrift,
         Self::SettingsDiffer,
+        Self::RestartNeeded,
+        Self::UnknownChartValues,
         Self::DiskSaturated,
         Self::NodeSlow,
         Self::ClockDiffers,
@@ -123,6 +127,8 @@ impl Kind {
             Self::FilesAwaitConsent => "files-await-consent",
             Self::FilesDrift => "files-drift",
             Self::SettingsDiffer => "settings-differ",
+            Self::RestartNeeded => "restart-needed",
+            Self::UnknownChartValues => "unknown-chart-values",
             Self::DiskSaturated => "disk-saturated",
             Self::NodeSlow => "node-slow",
             Self::ClockDiffers => "clock-differs",
@@ -230,6 +236,10 @@ pub(crate) enum NodeCondition {
         errors: usize,
     },
     SettingsDiffer(Vec<SettingDifference>),
+    /// Has the keys that have changed.
+    RestartNeeded(Vec<String>),
+    /// Has their keys.
+    UnknownChartValues(Vec<String>),
     /// Has the bytes that the disk takes per second.
     DiskSaturated(u64),
     Slow(Slowness),
@@ -362,6 +372,8 @@ impl Condition {
                 NodeCondition::FilesAwaitConsent(..) => Kind::FilesAwaitConsent,
                 NodeCondition::FilesDrift(_) => Kind::FilesDrift,
                 NodeCondition::SettingsDiffer(_) => Kind::SettingsDiffer,
+                NodeCondition::RestartNeeded(_) => Kind::RestartNeeded,
+                NodeCondition::UnknownChartValues(_) => Kind::UnknownChartValues,
                 NodeCondition::DiskSaturated(_) => Kind::DiskSaturated,
                 NodeCondition::Slow(_) => Kind::NodeSlow,
                 NodeCondition::ClockDiffers(_) => Kind::ClockDiffers,
@@ -411,6 +423,8 @@ impl Condition {
                 | NodeCondition::FilesDrift(_)
                 | NodeCondition::Drained
                 | NodeCondition::SettingsDiffer(_)
+                | NodeCondition::RestartNeeded(_)
+                | NodeCondition::UnknownChartValues(_)
                 | NodeCondition::DiskSaturated(_)
                 | NodeCondition::DiskFilling(_)
                 | NodeCondition::ClockDiffers(_)

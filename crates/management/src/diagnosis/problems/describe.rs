@@ -219,6 +219,18 @@ impl Audience<'_> {
                 "give all nodes the same values, and restart those that log that they need it",
                 None,
             ),
+            NodeCondition::RestartNeeded(keys) => (
+                "has changed settings that take effect only after a restart",
+                keys.join(", "),
+                "restart it, in a cluster one node at a time, or undo the change and reload",
+                None,
+            ),
+            NodeCondition::UnknownChartValues(keys) => (
+                "was installed with values that the Helm chart does not know, and that have no effect",
+                keys.join(", "),
+                "correct or remove them; `helm show values` lists those of the chart",
+                None,
+            ),
             NodeCondition::Drained => (
                 "is drained",
                 "it is in maintenance mode, so it accepts no clients and leads no replica group"
