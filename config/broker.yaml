@@ -26,6 +26,12 @@ node:
   # Default: the node name. A cluster keeps the name that a node last started with, or else that of
   # its first node. Scope: shared.
   cluster_name: null
+  # Zone in which the node runs, such as an availability zone or a rack, in at most 255 bytes. A
+  # cluster spreads the replicas of each queue over its zones. Scope: local.
+  zone: ''
+  # Up to 64 names and values of 1 to 255 bytes that describe the node. The HTTP API shows them, and
+  # one of them can be the zone: see cluster.placement_tag. Scope: local.
+  tags: {}
   # Type of queues that are declared without x-queue-type: classic, quorum or stream. A virtual
   # host's default queue type overrides it. Scope: shared.
   default_queue_type: classic
@@ -604,6 +610,9 @@ cluster:
   # loss of one node, five the loss of two. Other nodes reach the queues over the cluster links.
   # Scope: shared.
   group_size: 3
+  # The name in node.tags whose value is the zone of a node without node.zone. Default: the
+  # member-placement-tag that most quorum queues have. Scope: shared.
+  placement_tag: ''
   # How long a node may be silent, 3s to 1h, before the others requeue its clients' deliveries and
   # delete its exclusive and transient queues. Leaders are elected sooner, and a node that has
   # stopped is given up at once. Scope: shared.

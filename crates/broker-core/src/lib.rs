@@ -33,6 +33,7 @@ mod object_kind;
 pub mod object_memory;
 pub mod pattern;
 pub mod permission;
+pub mod placement;
 pub mod policy;
 pub mod policy_value;
 pub mod push_in_place;

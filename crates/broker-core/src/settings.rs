@@ -382,6 +382,9 @@ pub struct QueueSettings {
     pub poison_loop_returns: Option<u32>,
     /// Where the first leader is placed.
     pub leader_locator: LeaderLocator,
+    /// The node tag by which the replicas should be spread. See `Metadata::zones`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub placement_tag: Option<Arc<str>>,
     /// The number of replicas requested in the declaration.
     pub initial_group_size: Option<u32>,
     /// The number of replicas that the queue should have later on.

@@ -7,6 +7,7 @@
 mod backlogs;
 mod condition;
 mod onsets;
+mod zone_risks;
 mod unroutable;
 
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ pub(crate) use condition::{
     BlockCause, Condition, DiskFigures, Drops, Kind, NodeCondition, QueueCondition, StuckConsumer,
 };
 pub(crate) use onsets::{Onsets, Tracked};
+pub(crate) use zone_risks::ZoneRisks;
 pub(crate) use unroutable::UnroutableHistory;
 
 /// A problem that this node has found.

@@ -2,6 +2,7 @@
 
 pub(crate) mod reload;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,6 +40,8 @@ pub struct ManagementOptions {
     pub login_failure_delay: Duration,
     /// The cluster name until an operator sets another. Defaults to the node name.
     pub cluster_name: Option<String>,
+    /// The names and values that describe the node.
+    pub node_tags: BTreeMap<String, String>,
     /// The number of nodes that the cluster should have; 0 for any.
     pub target_cluster_size: usize,
     /// The prefix of every path of the HTTP API; empty for none.
@@ -111,6 +114,7 @@ impl ManagementOptions {
             connections_max: CONNECTIONS_MAX,
             login_failure_delay: Duration::from_secs(3),
             cluster_name: None,
+            node_tags: BTreeMap::new(),
             target_cluster_size: 0,
             path_prefix: String::new(),
             metrics_per_object: false,

@@ -14,7 +14,7 @@ use broker::{
 };
 use broker_core::dead_letter::DefaultQueueLimits;
 use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
-use broker_core::metadata::ClusterDefaults;
+use broker_core::metadata::{ClusterDefaults, NodeLocation};
 use broker_core::settings as core;
 use broker_core::{UserName, VhostName};
 use management::{
@@ -198,7 +198,17 @@ pub(crate) fn cluster_options(
         network: Arc::new(TcpNetwork::new(listener, security)),
         force_new_cluster: false,
         group_size: cluster.group_size as usize,
+        location: node_location(settings),
         node_timeout: cluster.node_timeout.as_duration(),
+    }
+}
+
+fn node_location(settings: &Settings) -> NodeLocation {
+    let if_set = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    NodeLocation {
+        zone: if_set(&settings.node.zone),
+        placement_tag: if_set(&settings.cluster.placement_tag),
+        tags: settings.node.tags.clone(),
     }
 }
 
@@ -410,6 +420,7 @@ pub(crate) fn management_options(
         login_failure_delay: settings.auth.failure_delay.as_duration(),
         reload: Some(reload),
         cluster_name: settings.node.cluster_name.clone(),
+        node_tags: settings.node.tags.clone(),
         target_cluster_size: settings.cluster.target_size.into(),
         path_prefix: settings.management.path_prefix.clone(),
         metrics_per_object: settings.management.metrics_per_object,

@@ -97,6 +97,7 @@ const SHARED: &[&str] = &[
     "cluster.secret",
     "cluster.tls",
     "cluster.group_size",
+    "cluster.placement_tag",
     "cluster.node_timeout",
     "audit.event_exchange",
     "audit.event_exchange_for_all_users",
@@ -117,6 +118,8 @@ const FIXED_AT_CREATION: &[&str] = &[
 
 const LOCAL: &[&str] = &[
     "node.name",
+    "node.zone",
+    "node.tags",
     "node.data_dir",
     "listeners.amqp",
     "listeners.amqps",

@@ -13,6 +13,7 @@ mod oauth2;
 mod policymaker_links;
 mod proxy_protocol;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -103,6 +104,10 @@ pub struct Node {
     pub name: Option<String>,
     /// The cluster's name, until an operator sets another over HTTP. Defaults to the node's name.
     pub cluster_name: Option<String>,
+    /// The zone in which the node runs. Empty for none.
+    pub zone: String,
+    /// Names and values that describe the node.
+    pub tags: BTreeMap<String, String>,
     /// The type of queues declared without `x-queue-type`, unless their virtual host has a default.
     pub default_queue_type: QueueType,
     /// The product that the AMQP handshake announces.
@@ -217,6 +222,8 @@ pub struct Cluster {
     pub tls: bool,
     /// The number of members of a replica group.
     pub group_size: u32,
+    /// The tag whose value is the zone of a node without `node.zone`. Empty for none.
+    pub placement_tag: String,
     /// How long a node may be silent before the others give up on its clients.
     pub node_timeout: TimeSpan,
     /// The number of nodes that the cluster should have; 0 if that is not stated.
@@ -234,6 +241,7 @@ impl Default for Cluster {
             previous_secret_file: None,
             tls: false,
             group_size: 3,
+            placement_tag: String::new(),
             node_timeout: TimeSpan::seconds(30),
             target_size: 0,
         }
@@ -483,6 +491,8 @@ impl Default for Node {
         Self {
             name: None,
             cluster_name: None,
+            zone: String::new(),
+            tags: BTreeMap::new(),
             default_queue_type: QueueType::Classic,
             product: "SluiceMQ".to_owned(),
             data_dir: PathBuf::from("data"),

@@ -108,10 +108,32 @@ pub(crate) fn check_settings(settings: &Settings) -> Vec<Violation> {
     flow(settings, &mut violations);
     limits(settings, &mut violations);
     quorum(settings, &mut violations);
+    location(settings, &mut violations);
     cluster(settings, &mut violations);
     log(settings, &mut violations);
     audit(settings, &mut violations);
     violations.0
+}
+
+const TAGS_MAX: usize = 64;
+const TAG_BYTES_MAX: usize = 255;
+
+fn location(settings: &Settings, violations: &mut Violations) {
+    let fits = |text: &str| text.len() <= TAG_BYTES_MAX && !text.contains(char::is_control);
+    let limit = format!("{TAG_BYTES_MAX} bytes without control characters");
+    for (key, text) in [
+        ("node.zone", &settings.node.zone),
+        ("cluster.placement_tag", &settings.cluster.placement_tag),
+    ] {
+        violations.require(fits(text), key, format!("it must have at most {limit}"));
+    }
+    let tags = &settings.node.tags;
+    let mut texts = tags.keys().chain(tags.values());
+    violations.require(
+        tags.len() <= TAGS_MAX && texts.all(|text| !text.is_empty() && fits(text)),
+        "node.tags",
+        format!("it must have at most {TAGS_MAX} tags, with names and values of 1 to {limit}"),
+    );
 }
 
 const AUDIT_FILE_BYTES: (u64, u64) = (1 << 20, 1 << 40);

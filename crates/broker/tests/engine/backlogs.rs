@@ -274,6 +274,7 @@ async fn two_nodes(dir: &Path, disk: &GatedDisk) -> Vec<Broker> {
             network: Arc::new(TcpNetwork::new(listener, None)),
             force_new_cluster: false,
             group_size: 2,
+            location: Default::default(),
             node_timeout: Duration::from_secs(30),
         });
         Broker::open(options)

@@ -22,6 +22,7 @@ mod replica_count;
 mod setting_checks;
 mod slowness_check;
 mod unacked_without_consumer;
+mod zone_check;
 mod unroutable;
 
 use std::collections::HashMap;
@@ -60,6 +61,7 @@ const CHECKS: &[fn(&mut Check<'_>)] = &[
     disk_check::run,
     object_check::run,
     group_check::run,
+    zone_check::run,
     replica_check::run,
     replica_count::run,
     setting_checks::run,

@@ -13,6 +13,7 @@ use broker_core::metadata::{ExchangeRecord, QueueRecord};
 use broker_core::queue::RemovalCounts;
 use broker_core::{ConsumerTag, QueueName, VhostName};
 
+use super::zone_risks::ZoneRisks;
 use crate::options::reload::SupersededFiles;
 
 /// The kind of a problem. Causes come before their likely effects.
@@ -37,6 +38,7 @@ pub(crate) enum Kind {
     FilesAwaitConsent,
     FilesDrift,
     SettingsDiffer,
+    ZoneMajority,
     RestartNeeded,
     UnknownChartValues,
     DiskSaturated,
@@ -82,6 +84,7 @@ impl Kind {
         Self::FilesAwaitConsent,
         Self::FilesDrift,
         Self::SettingsDiffer,
+        Self::ZoneMajority,
         Self::RestartNeeded,
         Self::UnknownChartValues,
         Self::DiskSaturated,
@@ -127,6 +130,7 @@ impl Kind {
             Self::FilesAwaitConsent => "files-await-consent",
             Self::FilesDrift => "files-drift",
             Self::SettingsDiffer => "settings-differ",
+            Self::ZoneMajority => "zone-majority",
             Self::RestartNeeded => "restart-needed",
             Self::UnknownChartValues => "unknown-chart-values",
             Self::DiskSaturated => "disk-saturated",
@@ -175,6 +179,7 @@ pub(crate) enum Condition {
     ObjectMemory(Box<ObjectMemoryView>),
     /// A shovel or federation link of this node moves no messages.
     Link(Box<LinkStatus>),
+    Zones(Box<ZoneRisks>),
     Queue(Arc<QueueRecord>, QueueCondition),
     Drops(Box<Drops>),
     /// An exchange has dropped this many unroutable messages of this node's clients.
@@ -341,6 +346,7 @@ impl Condition {
             | Self::VhostDiskLimit(..)
             | Self::ObjectMemory(_)
             | Self::Unroutable(..)
+            | Self::Zones(_)
             | Self::Link(_) => None,
         }
     }
@@ -384,6 +390,7 @@ impl Condition {
             Self::VhostDiskLimit(..) => Kind::VhostDiskLimit,
             Self::ObjectMemory(_) => Kind::ObjectMemory,
             Self::Link(_) => Kind::LinkDown,
+            Self::Zones(_) => Kind::ZoneMajority,
             Self::Drops(_) => Kind::MessagesDropped,
             Self::Unroutable(..) => Kind::PublishesUnroutable,
             Self::Queue(_, condition) => match condition {
@@ -432,6 +439,7 @@ impl Condition {
             },
             Self::Group { .. } | Self::VhostDiskLimit(..) => true,
             Self::ObjectMemory(view) => view.is_reached(),
+            Self::Zones(_) => false,
             // A link that has never been started is invalid or unsupported.
             Self::Link(link) => link.state == LinkState::Running || link.counts.failures > 0,
             Self::Drops(drops) => drops.is_ongoing,

@@ -320,6 +320,7 @@ fn wired_options(settings: &Settings) -> String {
             broker.scrub_interval,
             broker.scrub_bytes_per_second,
             broker.groups,
+            node_location(settings),
             broker.defaults
         ),
         (flow_options(settings, Some(1 << 40)), broker.flow_policy),

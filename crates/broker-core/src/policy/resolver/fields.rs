@@ -118,6 +118,9 @@ impl Resolver<'_> {
                     (own > 0).then(|| saturated(own))
                 }),
             leader_locator: self.leader_locator(),
+            placement_tag: self.word(rows::MEMBER_PLACEMENT_TAG, |tag| {
+                (is_quorum && !tag.is_empty()).then(|| Arc::from(tag))
+            }),
             initial_group_size: self.small_number(rows::QUORUM_INITIAL_GROUP_SIZE),
             target_group_size: self.small_number(rows::TARGET_GROUP_SIZE),
             capacity_bytes: self.limit(rows::CAPACITY),

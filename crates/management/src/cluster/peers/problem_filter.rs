@@ -39,6 +39,7 @@ impl ProblemFilter {
             Condition::ObjectMemory(view) => {
                 self.selects_vhost(metadata, &view.vhost) && metadata.vhost(&view.vhost).is_ok()
             }
+            Condition::Zones(_) => self.caller.is_monitor(),
             Condition::Link(link) => {
                 self.caller.is_monitor() && self.selects_vhost(metadata, &link.id.vhost)
             }

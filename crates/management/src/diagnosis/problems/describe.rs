@@ -45,6 +45,7 @@ impl Audience<'_> {
             }
             Condition::VhostDiskLimit(vhost, usage) => self.vhost_problem(vhost.as_str(), usage),
             Condition::ObjectMemory(view) => super::object_check::problem(view, self),
+            Condition::Zones(risks) => super::zone_check::problem(risks),
             Condition::Link(link) => super::link_checks::problem(link),
             Condition::Queue(record, condition) => queue_problem(record, condition),
             Condition::Drops(drops) => super::drops::problem(drops, self.now_ms),
