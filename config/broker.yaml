@@ -621,6 +621,10 @@ cluster:
   # standalone one, fails the health check reached-target-cluster-size. It does not look for
   # peers because of this key. Scope: local.
   target_size: 0
+  # File with the nodes that the cluster should have, as NUMBER@HOST:PORT with commas between them,
+  # up to 64KiB. Set it on every node. When the files change, the cluster resizes itself. Relative to
+  # the configuration file's directory. Scope: local.
+  target_nodes_file: null
 
 log:
   # Lowest level that is logged: error, warn, info, debug or trace. Levels for single components

@@ -50,6 +50,7 @@ mod shares;
 pub mod shortening;
 pub mod spelling;
 pub mod stream;
+pub mod target_nodes;
 pub mod time;
 pub mod unknown_arguments;
 pub mod value_checks;

@@ -43,6 +43,7 @@ mod queue_checks;
 mod queues_by_name;
 mod reconfigure;
 mod record;
+mod resize;
 mod rule_upgrade;
 mod size_limits;
 mod snapshot;
@@ -81,6 +82,7 @@ pub use record::{
     Binding, Destination, ExchangeRecord, Limits, Parameter, ParameterAuthor, PauseCause,
     PermissionRecord, QueueRecord, TopicPermissionRecord, UserRecord, VhostRecord,
 };
+pub use resize::{Resize, ResizePhase, ResizeStep};
 pub use size_limits::{
     BINDINGS_MAX, EXCHANGES_MAX, PARAMETERS_MAX, QUEUES_MAX, USERS_MAX, VHOSTS_MAX,
 };

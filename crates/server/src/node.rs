@@ -41,6 +41,7 @@ use crate::logging::LogLevel;
 use crate::reload::{LiveComponents, Reloader};
 use crate::revisions::FileRevisions;
 use crate::signals::{DrainOutcome, SignalAction, Signals, drain};
+use crate::target_nodes;
 use crate::user_directory::MetadataDirectory;
 use crate::{boot_definitions, config_warnings, first_run, listen, systemd, wiring};
 
@@ -124,7 +125,11 @@ pub(crate) async fn run(
     crate::logging::flush();
     eprintln!("{addresses}");
     systemd::ready();
-    let cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals).await;
+    let target_file = settings.cluster.target_nodes_file.as_deref();
+    let cause = tokio::select! {
+        cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals) => cause,
+        never = target_nodes::watch(target_file, &broker) => match never {},
+    };
     tracing::info!("stopping");
     systemd::stopping();
     let timeout = reload.settings().shutdown.drain_timeout.as_duration();

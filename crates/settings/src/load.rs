@@ -428,6 +428,7 @@ fn resolve_paths(settings: &mut Settings, file: Option<&Path>) {
         &mut settings.policymaker_links.tls_directory,
         &mut settings.definitions.path,
         &mut settings.audit.file,
+        &mut settings.cluster.target_nodes_file,
         &mut settings.cluster.secret_file,
         &mut settings.cluster.previous_secret_file,
         &mut tls.certificate,

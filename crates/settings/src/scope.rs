@@ -255,6 +255,7 @@ const LOCAL: &[&str] = &[
     "cluster.previous_secret",
     "cluster.previous_secret_file",
     "cluster.target_size",
+    "cluster.target_nodes_file",
     "log.level",
     "log.format",
     "audit.file",

@@ -228,6 +228,8 @@ pub struct Cluster {
     pub node_timeout: TimeSpan,
     /// The number of nodes that the cluster should have; 0 if that is not stated.
     pub target_size: u16,
+    /// A file that lists the nodes to which the cluster resizes itself.
+    pub target_nodes_file: Option<PathBuf>,
 }
 
 impl Default for Cluster {
@@ -244,6 +246,7 @@ impl Default for Cluster {
             placement_tag: String::new(),
             node_timeout: TimeSpan::seconds(30),
             target_size: 0,
+            target_nodes_file: None,
         }
     }
 }

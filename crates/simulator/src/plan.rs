@@ -54,6 +54,8 @@ pub(crate) enum Finale {
     Nothing,
     /// Two of five nodes are lost and forgotten, which can cost a group its majority.
     ForgetTwoNodes,
+    /// Unlike the others, under load: the cluster resizes itself from five nodes to three and back.
+    Resize,
     /// After the queues are empty, all nodes are restored from the latest backup.
     RestoreAll,
 }
@@ -228,6 +230,10 @@ impl Plan {
             plan.queues
                 .extend(chosen.filter(|queue| !(may_lose_data && queue.is_classic())));
             plan.queues.extend(choices.subset(&KEYED_QUEUES, 0.04));
+            let is_usual = (plan.load, plan.finale) == (Load::Usual, Finale::Nothing);
+            if may_forget && is_usual && choices.chance(0.7) {
+                plan.finale = Finale::Resize;
+            }
         }
         zones::apply(&mut plan, choices);
         let mut queues = plan.queues.iter();

@@ -185,6 +185,7 @@ impl Metadata {
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::LocateNode { .. }
+            | C::Resize { .. }
             | C::UpgradeRules => Ok(()),
         }
     }
@@ -251,6 +252,7 @@ impl Metadata {
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
             | C::LocateNode { .. }
+            | C::Resize { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
         }
     }
@@ -533,6 +535,7 @@ impl Metadata {
                 self.membership.set_member(*group, *node, *is_wanted);
                 Ok(())
             }
+            C::Resize { revision, step } => self.take_resize_step(*revision, step, events),
             C::RecoverGroups { step } => {
                 self.recover_groups(step, events);
                 Ok(())

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
 use super::zones::NodeLocation;
+use super::resize::ResizeStep;
 use super::{ClusterDefaults, EpochChange, Feature, FileChanges, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -271,6 +272,9 @@ pub enum MetadataChange {
     /// Takes a step in the recovery of replica groups that have lost their majority. Must not be
     /// proposed before `Feature::MessageAccounting` is enabled.
     RecoverGroups { step: RecoveryStep },
+    /// Takes a step of a resize, unless another was taken since this revision. Must not be proposed
+    /// before `Feature::CompatibleDeclarations` is enabled.
+    Resize { revision: u64, step: ResizeStep },
 
     /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: ClusterDefaults },

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
+use super::resize::Resize;
 use super::zones::NodeLocation;
 use super::{GroupId, GroupRecovery, Metadata, NodeId, QueueDeleteReason, QueueId};
 use crate::refusal::{Refusal, Result};
@@ -41,6 +42,8 @@ pub struct ClusterMembership {
     cluster_name: Option<Box<str>>,
     #[serde(skip_serializing_if = "GroupRecovery::is_unused")]
     pub(super) recovery: GroupRecovery,
+    #[serde(skip_serializing_if = "Resize::is_unused")]
+    pub(super) resize: Resize,
     /// The location that each node last started with, unless that was empty.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) locations: BTreeMap<NodeId, NodeLocation>,
@@ -62,12 +65,17 @@ impl ClusterMembership {
     /// Returns whether this node may be added automatically to a replica group with too few
     /// members.
     pub fn may_auto_add(&self, group: GroupId, node: NodeId) -> bool {
-        !self.shrunk.contains(&group) && !self.unwanted.contains(&(group, node))
+        !self.shrunk.contains(&group)
+            && !self.unwanted.contains(&(group, node))
+            && !self.resize.is_moving(group)
+            && !self.resize.is_leaving(node)
     }
 
     /// Returns whether members may be removed automatically from a replica group with too many.
     pub fn may_auto_remove(&self, group: GroupId) -> bool {
-        !self.grown.contains(&group) && !self.shrunk.contains(&group)
+        !self.grown.contains(&group)
+            && !self.shrunk.contains(&group)
+            && !self.resize.is_moving(group)
     }
 
     pub(super) fn set_member(&mut self, group: GroupId, node: NodeId, is_wanted: bool) {
@@ -78,6 +86,11 @@ impl ClusterMembership {
             self.unwanted.insert((group, node));
             self.shrunk.insert(group);
         }
+    }
+
+    /// Returns the latest resize.
+    pub fn resize(&self) -> &Resize {
+        &self.resize
     }
 
     /// Returns the cluster id, if one has been assigned.

@@ -69,6 +69,7 @@ fn may_repeat(change: &MetadataChange) -> bool {
             | C::LocateNode { .. }
             | C::ChangeGroups { .. }
             | C::RecoverGroups { .. }
+            | C::Resize { .. }
             | C::SetDefaults { .. }
             | C::UpgradeRules
             | C::EnableFeature { .. }

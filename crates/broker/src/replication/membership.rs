@@ -11,6 +11,7 @@ pub(crate) mod nodes;
 pub(crate) mod rebalance;
 mod reconcile;
 pub(crate) mod replicas;
+pub(crate) mod resize;
 mod rule_upgrade;
 mod transfer;
 pub(super) mod zones;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::Replication;
 use super::journal::JournalIndexer;
 use super::membership::{nodes, zones};
+use super::membership::resize::run_resize_task;
 use super::metadata_group::ReplicatedMetadata;
 use super::queue_group::ReplicatedGroup;
 use crate::base::data_dir::{DataDir, LOG_ENDS, LOSS_ACCEPTED, RESTORED};
@@ -118,6 +119,7 @@ impl Replication {
             debug_assert!(set, "the groups are opened once");
             remove_if_present(dir, RESTORED)?;
             tokio::spawn(nodes::run_membership_task(self.weak_self.clone()));
+            tokio::spawn(run_resize_task(self.weak_self.clone()));
             tokio::spawn(zones::run(self.weak_self.clone()));
             if options.force_new_cluster {
                 tokio::spawn(nodes::forget_other_nodes(self.weak_self.clone()));

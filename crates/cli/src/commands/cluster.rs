@@ -1,6 +1,5 @@
 //! `sluicectl cluster`: lists, adds and removes cluster nodes.
 
-mod placement;
 mod resize;
 
 use clap::Subcommand;
@@ -37,6 +36,13 @@ pub(crate) enum Cluster {
     },
     #[command(subcommand)]
     Resize(resize::Resize),
+    /// Print the zone label of a Kubernetes node. The Helm chart runs this with the URL, the CA and
+    /// a token of the Kubernetes API.
+    #[command(hide = true)]
+    KubernetesZone {
+        /// The name of the Kubernetes node.
+        node: String,
+    },
 }
 
 const COLUMNS: [(&str, &str); 11] = [
@@ -69,6 +75,17 @@ impl Cluster {
                 join(context, number, address)
             }
             Self::Resize(step) => step.run(context),
+            Self::KubernetesZone { node } => {
+                let path = api_path(["v1", "nodes", node.as_str()]);
+                let object = context.client()?.get(&path).map_err(|error| {
+                    Failure::from(error)
+                        .while_doing(&format!("read the Kubernetes node '{node}'"))
+                        .next_step("let the pod reach the Kubernetes API, or unset zoneLookup")
+                })?;
+                let zone = &object["metadata"]["labels"]["topology.kubernetes.io/zone"];
+                crate::terminal::print(zone.as_str().unwrap_or_default());
+                Ok(())
+            }
             Self::Forget { node, accept_loss } => {
                 forget(context, node, *accept_loss)?;
                 context.print_status(format!("node {node}: removed from the cluster"));

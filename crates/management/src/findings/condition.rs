@@ -23,6 +23,7 @@ pub(crate) enum Kind {
     NoMajority,
     ReplicaDiffers,
     ClusterTooSmall,
+    ResizeBlocked,
     ObjectMemory,
     MemoryAlarm,
     DiskAlarm,
@@ -69,6 +70,7 @@ impl Kind {
         Self::NoMajority,
         Self::ReplicaDiffers,
         Self::ClusterTooSmall,
+        Self::ResizeBlocked,
         Self::ObjectMemory,
         Self::MemoryAlarm,
         Self::DiskAlarm,
@@ -115,6 +117,7 @@ impl Kind {
             Self::NoMajority => "no-majority",
             Self::ReplicaDiffers => "replica-differs",
             Self::ClusterTooSmall => "cluster-too-small",
+            Self::ResizeBlocked => "resize-blocked",
             Self::ObjectMemory => "object-memory",
             Self::MemoryAlarm => "memory-alarm",
             Self::DiskAlarm => "disk-alarm",
@@ -218,6 +221,7 @@ pub(crate) enum NodeCondition {
     ReplicaDiffers(Vec<ReplicaDifference>),
     /// Has the number of nodes in the cluster, and `cluster.target_size`.
     ClusterTooSmall(usize, usize),
+    ResizeBlocked(broker::admin::ResizeObstacle),
     /// Has the bytes in use and the limit, if they are known.
     MemoryAlarm(Option<(u64, u64)>),
     DiskAlarm(DiskFigures),
@@ -365,6 +369,7 @@ impl Condition {
                 NodeCondition::Unreachable => Kind::NodeUnreachable,
                 NodeCondition::ReplicaDiffers(_) => Kind::ReplicaDiffers,
                 NodeCondition::ClusterTooSmall(..) => Kind::ClusterTooSmall,
+                NodeCondition::ResizeBlocked(_) => Kind::ResizeBlocked,
                 NodeCondition::MemoryAlarm(_) => Kind::MemoryAlarm,
                 NodeCondition::DiskAlarm(_) => Kind::DiskAlarm,
                 NodeCondition::DiskFilling(_) => Kind::DiskFilling,
@@ -429,6 +434,7 @@ impl Condition {
                 | NodeCondition::FilesAwaitConsent(..)
                 | NodeCondition::FilesDrift(_)
                 | NodeCondition::Drained
+                | NodeCondition::ResizeBlocked(_)
                 | NodeCondition::SettingsDiffer(_)
                 | NodeCondition::RestartNeeded(_)
                 | NodeCondition::UnknownChartValues(_)

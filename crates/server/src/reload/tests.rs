@@ -133,6 +133,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("cluster.group_size", "5"),
     ("cluster.node_timeout", "10s"),
     ("cluster.target_size", "3"),
+    ("cluster.target_nodes_file", "nodes"),
 ];
 
 fn with(key: &str, value: &str) -> Settings {

@@ -63,12 +63,18 @@ const HTTP_BACKEND: &str = include_str!("../../../../integration-tests/clients/h
 const AUDIT: &str = include_str!("../../../../integration-tests/clients/audit.rs");
 const LINKS: &str = include_str!("../../../../integration-tests/cluster/link_security.rs");
 const MEMBERS: &str = include_str!("../../../../integration-tests/cluster/replicas.rs");
+const RESIZE: &str = include_str!("../../../../integration-tests/cluster/resize.rs");
 const SILENT_NODE: &str = include_str!("../../../../integration-tests/cluster/silent_node.rs");
 const MEMBERSHIP: &str = include_str!("../../../../integration-tests/cluster/membership.rs");
 
 /// Keys that take effect only together with others, or that bypass `wiring`. Each is listed with
 /// the file and name of the test that covers it.
 const COVERED_BY: &[(&str, &str, &str)] = &[
+    (
+        "cluster.target_nodes_file",
+        RESIZE,
+        "the_cluster_follows_its_file_from_five_nodes_to_three_and_back",
+    ),
     (
         "cluster.target_size",
         COMPATIBILITY,

@@ -81,6 +81,12 @@ impl Audience<'_> {
                 super::replica_check::next_step(differences),
                 None,
             ),
+            NodeCondition::ResizeBlocked(obstacle) => (
+                "cannot resize its cluster",
+                obstacle.to_string(),
+                obstacle.next_step(),
+                Some("sluicectl cluster nodes"),
+            ),
             NodeCondition::ClusterTooSmall(nodes, target) => (
                 "lacks peers that it is configured to have",
                 format!("its cluster has {nodes} of {target} nodes, and peers are not discovered"),

@@ -15,6 +15,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     check_disk_limits(check);
     check_files(check);
     check_peers(check);
+    check_resize(check);
     check_drained(check);
     check_auth_backends(check);
     check_certificates(check);
@@ -100,6 +101,13 @@ fn check_peers(check: &mut Check<'_>) {
         if !node.is_up {
             add(check, &node.name, NodeCondition::Unreachable);
         }
+    }
+}
+
+fn check_resize(check: &mut Check<'_>) {
+    let api = check.api;
+    if let Some(obstacle) = api.broker().resize_status().obstacle {
+        add(check, api.node(), NodeCondition::ResizeBlocked(obstacle));
     }
 }
 
