@@ -15,7 +15,8 @@
 //!
 //! The earlier leader may have refused an undecided message at a length limit, and its removal may
 //! yet arrive. The publisher then sends the message again, and that copy must not be dropped. So an
-//! undecided message that may have been refused gets no key.
+//! undecided message that may have been refused gets no key. With `keep: last` or `update` it keeps its key, so
+//! that a newer value replaces it, but it replaces nothing: its removal would then leave no value.
 
 use super::counts::Amount;
 use super::effect::{Effect, Effects};
@@ -120,6 +121,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         self.replace_older(id, arrival, out);
+        self.assign_key((id, place), arrival);
+    }
+
+    fn assign_key(&mut self, (id, place): (EntryId, TablePosition), arrival: &UndecidedKey) {
         let is_durable = self.is_durable(place);
         if let Some(keys) = self.keys_mut() {
             keys.hold(place, keys.with_window(id, arrival));
@@ -208,6 +213,8 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.remove_at(place, RemovalReason::Duplicate, out);
             } else if is_delivered || !arrival.may_be_refused {
                 self.accept_key((id, place), &arrival, out);
+            } else if self.keys().is_some_and(|keys| keys.settings.keep != DeduplicationKeep::First) {
+                self.assign_key((id, place), &arrival);
             } else if let Some(keys) = self.keys_mut() {
                 keys.decisions.forgotten.push(id);
             }
