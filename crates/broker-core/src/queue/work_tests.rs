@@ -124,7 +124,10 @@ fn the_oldest_keys_are_forgotten_beyond_their_share_of_memory() {
     }
     assert!(queue.index_bytes() <= 64_000, "{}", queue.index_bytes());
     assert_eq!(queue.take_overflowed_keys(), 4_000);
+    assert!(queue.take_key_share_request());
+    assert!(!queue.take_key_share_request());
     queue.set_key_share(1);
+    assert!(queue.take_key_share_request());
     assert!(publish(&mut queue, entry(5_001), keyed(4_999)));
     assert!(!publish(&mut queue, entry(5_002), keyed(5_000)));
 }
