@@ -58,6 +58,7 @@ mod retries;
 mod same_answer;
 mod scenario;
 mod scrub;
+mod search;
 mod shared_settings;
 mod shovels;
 mod silent_node;

@@ -37,6 +37,7 @@ mod replicas;
 mod resize;
 mod route;
 mod scrub;
+mod search;
 mod shared_settings;
 mod slowness;
 mod stream;

@@ -233,6 +233,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/scrub", "POST", Administrator, NoVhost),
     ("/reset", "DELETE", Administrator, NoVhost),
     ("/reset/{node}", "DELETE", Administrator, NoVhost),
+    ("/search/{vhost}", "GET", Management, Own),
     ("/setting-hints", "GET", Management, NoVhost),
     ("/shovels", "GET", Monitoring, NoVhost),
     ("/shovels/vhost/{vhost}/{name}", "GET", Monitoring, Own),
