@@ -64,6 +64,7 @@ pub use self::replicas::{MemberView, ReplicaChangeError};
 pub use self::resize::{ResizeError, ResizeObstacle, ResizeStatus};
 pub use self::route::RoutedQueue;
 pub use self::stream::{BrowseFrom, NamedOffset, StreamMessage, StreamView};
+pub use self::traffic::ExchangePublishes;
 pub use self::usage::{Usage, UsageView, VhostUsage};
 pub use crate::client::connection_state::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 pub use crate::lifecycle::scrub::ScrubView;

@@ -70,7 +70,7 @@ fn choose_reserved_group(
 impl Replication {
     /// Returns the number of members for a queue that asks for this size, or for the default size
     /// if `None`.
-    pub(super) fn effective_group_size(&self, requested: Option<u32>) -> usize {
+    pub(crate) fn effective_group_size(&self, requested: Option<u32>) -> usize {
         requested
             .map_or(self.options.group_size, |size| size as usize)
             .min(self.nodes.ids().len())

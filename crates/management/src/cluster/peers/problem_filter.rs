@@ -40,6 +40,10 @@ impl ProblemFilter {
                 self.selects_vhost(metadata, &view.vhost) && metadata.vhost(&view.vhost).is_ok()
             }
             Condition::Zones(_) => self.caller.is_monitor(),
+            Condition::Unroutable(exchange, _) => {
+                let vhost = &exchange.vhost;
+                self.selects_vhost(metadata, vhost) && metadata.vhost(vhost).is_ok()
+            }
             Condition::Link(link) => {
                 self.caller.is_monitor() && self.selects_vhost(metadata, &link.id.vhost)
             }
@@ -50,6 +54,7 @@ impl ProblemFilter {
                     Kind::AuthBackendFailing
                         | Kind::CertificateExpiring
                         | Kind::ClockDiffers
+                        | Kind::DiskFilling
                         | Kind::FilesDamaged
                         | Kind::FilesSuperseded
                         | Kind::FilesAwaitConsent
