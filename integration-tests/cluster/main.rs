@@ -19,6 +19,7 @@ mod dev_cluster;
 mod diagnosis;
 mod differences;
 mod disk_limits;
+mod evidence;
 mod external_users;
 mod failover;
 mod fairness;

@@ -54,6 +54,7 @@ pub mod target_nodes;
 pub mod time;
 pub mod unknown_arguments;
 pub mod value_checks;
+pub mod wait_times;
 pub mod work_queue;
 
 #[cfg(test)]

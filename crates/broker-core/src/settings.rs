@@ -380,6 +380,9 @@ pub struct QueueSettings {
     /// A poison loop is reported when one consumer returns one message more often than this within
     /// a minute. `None` disables the detection.
     pub poison_loop_returns: Option<u32>,
+    /// Whether the removal history also has the acknowledged messages.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub record_acks: bool,
     /// Where the first leader is placed.
     pub leader_locator: LeaderLocator,
     /// The node tag by which the replicas should be spread. See `Metadata::zones`.

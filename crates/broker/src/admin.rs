@@ -18,6 +18,7 @@ mod events;
 mod federation;
 mod flow;
 mod group_logs;
+mod history;
 mod import;
 mod journal;
 mod links;
@@ -84,8 +85,12 @@ pub use crate::stats::deaths::{DeathCounts, DeathStrategy, QueueDeaths};
 pub use crate::stats::events::{Event, EventListener, ReceivedEvent, ReloadEvent};
 pub use crate::stats::exchange::ExchangeOutcomes;
 pub use crate::stats::flow::FlowCounts;
+pub use crate::stats::history::{
+    MainPublishers, Publisher, REMOVALS_KEPT_MAX, Removal, RemovalCause, RemovalHistory,
+};
 pub use crate::stats::incidents::{DeadLetterFailure, INCIDENTS_KEPT_MAX, Incident, IncidentKind};
 pub use crate::stats::removals::{DROPS_KEPT_MAX, DROPS_REPORTED_FOR, DroppedMessages};
 pub use crate::stats::sizes::{SIZE_CLASSES, SizeCounts};
 pub use crate::stats::topology::TopologyChange;
+pub use crate::stats::totals::QueueTotals;
 pub use crate::stats::traffic::{ChurnCounts, QueueTraffic, SocketCounts, TrafficCounts};

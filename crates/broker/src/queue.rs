@@ -18,11 +18,13 @@
 //! | Removing | `effects`, `removal`, `dead_letter`, `dead_letter_reads`, `purge`, `logged_removal`, `deletion`, `unleased`, `source_limit` |
 //! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
 //! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
+//! | Diagnostics | `arrivals`, `history`, `totals` |
 //! | Work queues | `work`, `late_deliveries` |
 
 mod ack_timeout;
 pub(crate) mod admission;
 pub(crate) mod amend;
+mod arrivals;
 pub(crate) mod changes;
 pub(crate) mod commit_turn;
 mod consumers;
@@ -39,6 +41,7 @@ mod dispatch;
 mod effects;
 mod enqueue;
 pub(crate) mod get;
+mod history;
 mod late_deliveries;
 mod lazy_load;
 mod leadership;
@@ -66,6 +69,7 @@ mod scratch;
 mod size_estimate;
 pub(crate) mod source_limit;
 pub(crate) mod timers;
+mod totals;
 mod unleased;
 mod unreadable;
 mod wait_list;
@@ -79,17 +83,18 @@ use broker_core::queue::{
     ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
     ReturnCause, Settlement, TimedOut,
 };
-use broker_core::queue_forecast::RecentArrivals;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
 use storage::{Location, StoreId, Tier};
 
 use self::admission::{AdmissionControl, Load, QueueSize};
+use self::arrivals::Arrivals;
 use self::changes::RecordedIn;
 use self::consumers::LazyClients;
 use self::context::QueueContext;
 use self::dead_letter::OutgoingDeadLetters;
 use self::delivery_watermark::UncommittedState;
+use self::history::Initiator;
 use self::lazy_load::{StateGuard, Unloaded};
 use self::log_throttle::LogThrottles;
 use self::read_ahead::{FetchEnd, ReadAhead};
@@ -234,8 +239,7 @@ pub(crate) struct QueueState {
     /// Boxed, like the other state that most queues never need.
     pub(crate) removals: Option<Box<QueueRemovals>>,
     pub(crate) throttles: Option<Box<LogThrottles>>,
-    /// The input of the queue's disk forecast.
-    pub(crate) arrivals: Option<Box<RecentArrivals>>,
+    pub(crate) arrivals: Option<Box<Arrivals>>,
     /// Dead letters that wait to be published.
     pub(crate) dead_letters: Option<Box<OutgoingDeadLetters>>,
     scratch: ScratchLists,
@@ -294,6 +298,8 @@ pub(crate) struct Deferred {
     pub(crate) awaits_repair: bool,
     /// The message at which a dispatch has stopped, because it cannot be read.
     pub(crate) damaged: Option<EntryId>,
+    /// Not work: it tells the removal history who has caused the next effects.
+    pub(crate) initiator: Initiator,
 }
 
 const NO_DEADLINE: Timestamp = Timestamp(u64::MAX);
@@ -424,6 +430,7 @@ impl Queue {
         how: Settlement,
         deferred: &mut Deferred,
     ) {
+        deferred.initiator = Initiator::Channel(channel);
         self.with_machine(context, deferred, |machine, now, effects| {
             // A node does not report a fetched message that its client has already requeued. The
             // requeue must count all the same.
@@ -443,6 +450,7 @@ impl Queue {
                 machine.settle_after_failover(now, entries, how, |own| own != channel, effects);
             }
         });
+        deferred.initiator = Initiator::Other;
     }
 
     /// Applies settlements that clients sent to an earlier leader, which may have failed before it
@@ -583,7 +591,7 @@ impl Queue {
                 bytes: DISPATCH_SLICE_BYTES as u64,
             };
             let end = self.dispatch(context, now, state, &mut budget, deferred);
-            let unreadable = self.execute_effects(context, state, deferred);
+            let unreadable = self.execute_effects(context, now, state, deferred);
             if !deferred.reservations.is_empty() {
                 deferred.reservations.clear();
             }
@@ -708,6 +716,7 @@ impl QueueState {
     /// Releases the buffers at the end of a turn, because the queue may now be idle for days.
     fn release_buffers(&mut self) {
         self.scratch.release();
+        self.release_arrival_times();
         self.read_ahead.take_if(|ahead| {
             ahead.offered.clear();
             let counts = self.machine.counts();

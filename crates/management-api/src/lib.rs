@@ -34,6 +34,7 @@ mod path;
 mod plan;
 mod policy;
 mod problems;
+mod queue_diagnosis;
 mod rate;
 mod reload;
 mod replica_group;
@@ -98,6 +99,7 @@ pub use plan::{
 };
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use problems::{Problem, ProblemObject, Problems};
+pub use queue_diagnosis::{QueueDiagnosis, QueuePublisher, WaitBucket, WaitTimes};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};

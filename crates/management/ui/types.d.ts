@@ -110,6 +110,10 @@ export interface QueueWhy {
   text: string;
   next?: string;
   message_balance?: { entered: number; present: number; removed: Record<string, number> };
+  counted_since_ms?: number;
+  wait_times?: { messages: number; total_ms: number; buckets: { up_to_ms?: number; messages: number }[] };
+  publishers?: { user: string; client: string; messages: number; last_at_ms: number }[];
+  publishers_since_ms?: number;
   removal_reasons?: Record<string, { text: string; unrequested: boolean }>;
 }
 

@@ -57,6 +57,7 @@ pub(super) struct QueueRules {
     expires_ms: u64,
     pub(super) delivery_limit: Option<u32>,
     pub(super) expire_anywhere: bool,
+    pub(super) records_acks: bool,
     pub(super) poison_loop_returns: Option<u32>,
     /// `NO_LIMIT` means no timeout.
     consumer_timeout_ms: u64,
@@ -107,6 +108,7 @@ impl QueueRules {
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
             expire_anywhere: settings.expire_anywhere,
+            records_acks: settings.record_acks,
             poison_loop_returns: settings.poison_loop_returns,
             consumer_timeout_ms: settings.consumer_timeout_ms.unwrap_or(NO_LIMIT),
             retry: settings.delayed_retry.map(Box::new),

@@ -409,6 +409,13 @@ impl<C: ContentHandle> QueueMachine<C> {
             .set_reason(place, reason)
     }
 
+    /// Stores the name of the client whose delivery has made a message a pending dead letter.
+    pub fn set_failing_client(&mut self, id: EntryId, client: &str) {
+        if let (Some(place), Some(histories)) = (self.table.find(id), &mut self.histories) {
+            histories.set_client(place, client);
+        }
+    }
+
     /// Updates a slot after one of its deliveries has ended: it may rejoin the round robin, or be
     /// freed.
     pub(super) fn refresh_slot(&mut self, at: u32) {

@@ -333,6 +333,20 @@ table! {
         current: Some(|s| number(s.poison_loop_returns)),
         ..SETTING
     };
+    RECORD_ACKS = Setting {
+        key: "record-acks",
+        section: Section::Consumers,
+        description: "Whether the removal history also has the acknowledged messages",
+        default: "`false`",
+        values: Values::Bool,
+        policy: Some(PolicyKey {
+            noun: "record-acks value",
+            is_for_operators: true,
+            ..POLICY_KEY
+        }),
+        current: Some(|s| s.record_acks.into()),
+        ..SETTING
+    };
     MAX_AGE = Setting {
         key: "max-age",
         section: Section::Streams,

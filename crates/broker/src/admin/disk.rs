@@ -268,7 +268,7 @@ fn forecast_of(node: &Node, queue: &Queue) -> Option<QueueForecast> {
             .lock()
             .arrivals
             .as_deref()
-            .copied()
+            .map(|own| own.stored)
             .unwrap_or_default(),
     };
     let counts = queue.counts();

@@ -126,12 +126,12 @@ impl Engine {
         };
         let message = letter.message();
         if self.exceeds_default_queue(&target, &message) {
-            return self.finish_dead_letter(source, attempt, if_dropped);
+            return self.finish_dead_letter(source, attempt, job.removal(), if_dropped);
         }
         let route = Arc::new(Route::of(std::iter::once(target)));
         route.admit_internal(self, &message);
         let attempt = (attempt, job.progress.clone());
-        self.send_dead_letter(source, attempt, &[route], &letter.meta, &message);
+        self.send_dead_letter(source, attempt, job.removal(), &[route], &letter.meta, &message);
     }
 
     fn default_queue_of(&self, vhost: &VhostName) -> Option<Arc<Queue>> {

@@ -191,6 +191,12 @@ pub(super) fn check(
         let what = "the policy key 'member-placement-tag'".into();
         return Err(Refusal::UpgradeUnfinished { what });
     }
+    if !metadata.has_feature(Feature::CompatibleDeclarations)
+        && sets_policy_key(change, "record-acks")
+    {
+        let what = "the policy key 'record-acks'".into();
+        return Err(Refusal::UpgradeUnfinished { what });
+    }
     if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {
         let what = "the queue type 'stream'".into();
         return Err(Refusal::UpgradeUnfinished { what });

@@ -2,8 +2,9 @@
 //!
 //! Every such message is counted by `Queue::count_exit`, with a [`RemovalReason`]. The state machine
 //! counts what enters and what is present, so a path that skipped it would break the
-//! [`MessageBalance`]. A queue's counts begin when this node starts to lead it.
+//! [`MessageBalance`]. It begins when this node starts to lead the queue; `totals` adds earlier leaders.
 
+use broker_core::Millis;
 use broker_core::queue::{EntryId, MessageBalance, RemovalCounts, RemovalReason, SourceLimit};
 
 use super::context::QueueContext;
@@ -23,8 +24,24 @@ pub(crate) struct QueueRemovals {
     /// Messages that the queue still has, and that its deletion must not count again.
     pub(super) counted_before_deletion: u64,
     pub(crate) deaths: QueueDeaths,
+    pub(super) earlier: Option<Box<EarlierTerms>>,
     /// Chooses what a default dead-letter queue drops.
     pub(super) sources: Option<Box<SourceLimit<MessageRef>>>,
+}
+
+/// What remains of the terms in which this node has led the queue before.
+pub(super) struct EarlierTerms {
+    removed: [u64; RemovalReason::ALL.len()],
+    pub(super) ack_latencies: Vec<(u64, Millis)>,
+}
+
+impl QueueRemovals {
+    /// Returns the counts since the node started, in the order of [`RemovalReason::ALL`].
+    pub(super) fn since_start(&self) -> [u64; RemovalReason::ALL.len()] {
+        let earlier = self.earlier.as_ref().map(|own| own.removed);
+        let earlier = earlier.unwrap_or_default();
+        RemovalReason::ALL.map(|reason| earlier[reason as usize] + self.counts.get(reason))
+    }
 }
 
 impl QueueState {
@@ -38,9 +55,14 @@ impl QueueState {
         }
     }
 
-    /// Starts the counts again, because the state machine has been replaced.
+    /// Starts the counts again, because the state machine is about to be replaced.
     pub(super) fn reset_balance(&mut self) {
+        let ack_latencies = self.ack_latencies();
         if let Some(removals) = &mut self.removals {
+            removals.earlier = Some(Box::new(EarlierTerms {
+                removed: removals.since_start(),
+                ack_latencies,
+            }));
             removals.counts = RemovalCounts::default();
             removals.in_transit = 0;
         }
@@ -131,6 +153,7 @@ impl Queue {
             messages,
         );
         drop(parked);
+        self.add_count_to_history(context, reason, messages);
         if let Some(peers) = context.peers() {
             peers.stats_changed(self.id);
         }

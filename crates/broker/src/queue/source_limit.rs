@@ -67,7 +67,7 @@ impl Queue {
             state.arrived.bytes,
             effects,
         );
-        let unreadable = self.execute_effects(context, state, deferred);
+        let unreadable = self.execute_effects(context, clock::now(), state, deferred);
         self.delay_unreadable(context, state, clock::now(), &unreadable);
         self.log_removals(context, state);
         has_more

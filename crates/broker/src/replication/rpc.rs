@@ -267,6 +267,7 @@ impl Replication {
                 self.links.urgent_message(to, &bytes)
             }
             Wire::PagingRate(_) if !self.links.supports(to, Capability::Sessions) => false,
+            Wire::Evidence { .. } if !self.links.supports(to, Capability::Sessions) => false,
             _ => self.links.message(to, &bytes),
         })
     }

@@ -7,7 +7,7 @@ use amqp::Table;
 use broker_core::Refusal;
 use broker_core::audit::Action;
 use broker_core::metadata::{MetadataChange, QueueDeletion};
-use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Settlement};
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, RemovalReason, Settlement};
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
 use cluster::NodeId;
@@ -246,6 +246,7 @@ impl Node {
                 .await
                 .ok_or(Refusal::Shutdown)?,
         };
+        queue.add_request_to_history(self.context(), RemovalReason::Purged, purged);
         let action = Action::named("queue.purged", Some(&queue.vhost), &queue.name);
         let action = action.number("messages", purged);
         self.context()

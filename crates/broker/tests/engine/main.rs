@@ -7,6 +7,7 @@ mod client;
 mod disk;
 mod durability;
 mod flow;
+mod history;
 mod idle;
 mod messages;
 mod metadata;

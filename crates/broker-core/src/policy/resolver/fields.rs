@@ -112,6 +112,7 @@ impl Resolver<'_> {
             expire_anywhere: self
                 .flag(rows::EXPIRE_ANYWHERE)
                 .unwrap_or(base.expire_anywhere),
+            record_acks: self.flag(rows::RECORD_ACKS).unwrap_or_default(),
             poison_loop_returns: self
                 .number(rows::POISON_LOOP_RETURNS)
                 .map_or(base.poison_loop_returns, |own| {

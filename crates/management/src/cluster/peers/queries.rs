@@ -6,7 +6,7 @@ use std::time::Duration;
 use bridge::{LinkId, LinkStatus};
 use broker_core::metadata::QueueId;
 use management_api::{
-    AuditRecord, Listener, MemoryBreakdown, NodeDisk, QueueWhyWithBalance, QueuedMessage,
+    AuditRecord, Listener, MemoryBreakdown, NodeDisk, QueueDiagnosis, QueuedMessage,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -235,7 +235,7 @@ pub(crate) struct Why {
 }
 
 impl Query for Why {
-    type Reply = [QueueWhyWithBalance; 1];
+    type Reply = [QueueDiagnosis; 1];
 
     fn into_request(self) -> PeerRequest {
         PeerRequest::new(PeerQuery::Why {
