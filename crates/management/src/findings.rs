@@ -7,8 +7,8 @@
 mod backlogs;
 mod condition;
 mod onsets;
-mod zone_risks;
 mod unroutable;
+mod zone_risks;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub(crate) use condition::{
     BlockCause, Condition, DiskFigures, Drops, Kind, NodeCondition, QueueCondition, StuckConsumer,
 };
 pub(crate) use onsets::{Onsets, Tracked};
-pub(crate) use zone_risks::ZoneRisks;
 pub(crate) use unroutable::UnroutableHistory;
+pub(crate) use zone_risks::ZoneRisks;
 
 /// A problem that this node has found.
 pub(crate) struct Finding {

@@ -8,8 +8,8 @@ use amqp::Table;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Destination, ParameterAuthor, PauseCause, VhostRecord};
-use super::zones::NodeLocation;
 use super::resize::ResizeStep;
+use super::zones::NodeLocation;
 use super::{ClusterDefaults, EpochChange, Feature, FileChanges, GroupChange, RecoveryStep};
 use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};

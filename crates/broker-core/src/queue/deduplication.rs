@@ -213,7 +213,10 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.remove_at(place, RemovalReason::Duplicate, out);
             } else if is_delivered || !arrival.may_be_refused {
                 self.accept_key((id, place), &arrival, out);
-            } else if self.keys().is_some_and(|keys| keys.settings.keep != DeduplicationKeep::First) {
+            } else if self
+                .keys()
+                .is_some_and(|keys| keys.settings.keep != DeduplicationKeep::First)
+            {
                 self.assign_key((id, place), &arrival);
             } else if let Some(keys) = self.keys_mut() {
                 keys.decisions.forgotten.push(id);

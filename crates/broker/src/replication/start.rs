@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::Replication;
 use super::journal::JournalIndexer;
-use super::membership::{nodes, zones};
 use super::membership::resize::run_resize_task;
+use super::membership::{nodes, zones};
 use super::metadata_group::ReplicatedMetadata;
 use super::queue_group::ReplicatedGroup;
 use crate::base::data_dir::{DataDir, LOG_ENDS, LOSS_ACCEPTED, RESTORED};

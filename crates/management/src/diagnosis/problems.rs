@@ -22,8 +22,8 @@ mod replica_count;
 mod setting_checks;
 mod slowness_check;
 mod unacked_without_consumer;
-mod zone_check;
 mod unroutable;
+mod zone_check;
 
 use std::collections::HashMap;
 use std::sync::Arc;
