@@ -368,3 +368,19 @@ async fn a_change_of_members_that_a_snapshot_has_replaced_does_not_block_the_nex
     let is_removed = || third.committed_members() == Some(vec![NODES[0], NODES[2]]);
     group.load_until("it is removed", load, is_removed).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_continues_alone_purges_entries_that_it_had_applied_before() {
+    let group = Group::with_third_behind(u64::MAX).await;
+    group.catch_up().await;
+    group.set_third(Third::Isolated);
+    sleep(Duration::from_secs(5)).await;
+    let third = &group.members[2];
+    let covered = group.applied_index(2) - UNCOVERED_ENTRIES / 2;
+    third.continue_alone(&third.survey(&[]).await).await;
+    sleep(Duration::from_millis(1)).await;
+    third.compact_log(covered);
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(third.status().members, [NODES[2]]);
+    assert_eq!(third.log_report().covered, covered);
+}

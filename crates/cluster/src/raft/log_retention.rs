@@ -250,8 +250,18 @@ fn purge_log(replica: &Replica) {
     let Some(raft) = replica.raft() else {
         return;
     };
+    let covered = replica.covered.load(Ordering::Acquire);
+    let metrics = raft.data_metrics().borrow_watched().clone();
+    // After a `restart`, openraft's snapshot ends at the last applied entry. It ignores an older one,
+    // and would purge nothing.
+    let is_in_snapshot =
+        metrics.purged.next_index() < covered && covered <= metrics.snapshot.next_index();
     replica.links.runtime().spawn(async move {
-        if let Err(error) = raft.trigger().snapshot().await {
+        let mut triggered = raft.trigger().snapshot().await;
+        if is_in_snapshot {
+            triggered = raft.trigger().purge_log(covered - 1).await;
+        }
+        if let Err(error) = triggered {
             tracing::debug!(%error, "skipped log truncation: the replica group is stopping");
         }
     });
