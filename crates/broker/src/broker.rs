@@ -164,10 +164,12 @@ impl Broker {
             incidents,
             ends,
             spare_batches,
+            spare_entries,
         } = recovered.map_err(|error| OpenError::Thread(std::io::Error::other(error)))??;
         let broker = Self::open_without_timers(options).await?;
         if let Some(replication) = &broker.node.replication {
             replication.recovered_ends.get_or_init(|| ends);
+            replication.spare_entries.lock().extend(spare_entries);
             for (stream, index, batch) in spare_batches {
                 replication.keep_spare_batch(stream, index, batch);
             }

@@ -122,6 +122,7 @@ pub(crate) struct Replication {
     replayed_batches: snapshot::replayed::ReplayedBatches,
     /// See `cluster::SalvagedLog::spare_batches`.
     spare_batches: snapshot::replayed::ReplayedBatches,
+    pub(crate) spare_entries: Mutex<HashMap<LogStreamId, cluster::SpareEntries>>,
     running_comparison: comparison::RunningComparison,
     disputes: comparison::disputes::Disputes,
     failover_cleanup: cleanup::FailoverCleanup,
@@ -197,6 +198,7 @@ impl Replication {
             recovered_ends: OnceLock::new(),
             replayed_batches: Default::default(),
             spare_batches: Default::default(),
+            spare_entries: Mutex::default(),
             running_comparison: Default::default(),
             failover_cleanup: cleanup::FailoverCleanup::default(),
             epochs: Default::default(),

@@ -43,7 +43,7 @@ pub use raft::{
     RaftGroup, RaftTimeouts, ReplayedLog, StartMode, Survey, SurveyResult, control_stream,
     single_member_state, voters_in_record, voters_in_state,
 };
-pub use raft::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog};
+pub use raft::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog, SpareEntries};
 pub use solo::SoloGroup;
 pub use staging::{
     BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_FULL_MAX, IN_FLIGHT_LARGE, Staging,

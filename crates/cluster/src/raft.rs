@@ -90,5 +90,5 @@ pub use inspect::InspectedFrame;
 pub use log::{LogDisk, LogDone, LogObserver, control_stream};
 pub use options::{RaftTimeouts, StartMode};
 pub use replay::{LogError, ReplayedLog};
-pub use salvage::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog};
+pub use salvage::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog, SpareEntries};
 pub use survey::{Survey, SurveyResult};

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use broker_core::metadata::{Metadata, QueueId};
 use broker_core::settings::QueueKind;
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{NodeId, SpareEntries};
 use storage::{DamagedDirectory, LogStreamId, LostFile, RealDisk, Repair, StorageError, StoreId};
 
 use self::refill::Refill;
@@ -65,6 +65,7 @@ pub(crate) struct Recovered {
     pub(crate) ends: LogEnds,
     /// By stream and log index.
     pub(crate) spare_batches: Vec<(LogStreamId, u64, Bytes)>,
+    pub(crate) spare_entries: Vec<(LogStreamId, SpareEntries)>,
 }
 
 /// Makes the directory open again. Blocks until then, or until
@@ -296,6 +297,8 @@ impl MemberRecovery<'_> {
             .filter(|(stream, _)| **stream != METADATA_STREAM)
         {
             let reports = round.reports(stream);
+            let entries = log.lock().spare_entries();
+            self.recovered.spare_entries.push((stream, entries));
             let spare = log.lock().spare_batches(&reports).into_iter();
             self.recovered
                 .spare_batches

@@ -110,6 +110,9 @@ impl Replication {
                 .release(group.machine().stream(), |index| {
                     index <= cluster::ReplicaGroup::status(&**group).applied_index
                 });
+            if let Some(spare) = self.spare_entries.lock().get_mut(&group.machine().stream()) {
+                spare.release(cluster::ReplicaGroup::status(&**group).applied_index);
+            }
         }
     }
 

@@ -114,9 +114,13 @@ impl SalvageSource for Replication {
         last: LogPosition,
         after: u64,
     ) -> Option<Vec<EntryCopy>> {
-        Some(match group_of(stream) {
+        let logged = match group_of(stream) {
             Some(group) => self.group(group)?.log_copies(last, after),
             None => self.metadata_group()?.log_copies(last, after),
+        };
+        Some(match self.spare_entries.lock().get(&stream) {
+            Some(spare) if logged.is_empty() => spare.copies(last, after),
+            _ => logged,
         })
     }
 

@@ -21,7 +21,7 @@ use openraft::EntryPayload;
 use storage::{Checkpoint, JournalPart, LogStreamId};
 
 use self::copy::Content;
-pub use self::copy::{EntryCopy, LogPosition, LogReport, LogReports};
+pub use self::copy::{EntryCopy, LogPosition, LogReport, LogReports, SpareEntries};
 use self::replay::Replay;
 use super::control::{self, ControlRecord, GroupCheckpoint};
 use super::log::{RaftLogState, control_stream};
@@ -192,6 +192,13 @@ impl SalvagedLog {
     /// Returns entries for another member, from `last` backwards and above machine index `after`.
     pub fn copies(&self, last: LogPosition, after: u64) -> Vec<EntryCopy> {
         copy::reply(last, after, |id| self.copies.get(&id).cloned())
+    }
+
+    /// Returns the entries after the newest whole log.
+    pub fn spare_entries(&self) -> SpareEntries {
+        let whole = self.whole();
+        let spare = self.copies.values().filter(|entry| Some(entry.id) > whole);
+        SpareEntries(spare.map(|entry| (entry.id, entry.clone())).collect())
     }
 
     /// Adds the entries of another member.

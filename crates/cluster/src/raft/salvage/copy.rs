@@ -87,6 +87,29 @@ pub(super) fn reply(
     wanted.collect()
 }
 
+/// The entries that a recovered log has given up because an earlier one was missing. Another damaged
+/// member may find its only intact copy among them.
+#[derive(Debug)]
+pub struct SpareEntries(pub(super) BTreeMap<LogPosition, EntryCopy>);
+
+impl SpareEntries {
+    /// Returns entries for another member, from `last` backwards and above machine index `after`.
+    pub fn copies(&self, last: LogPosition, after: u64) -> Vec<EntryCopy> {
+        reply(last, after, |id| self.0.get(&id).cloned())
+    }
+
+    /// Drops the first entries, as far as this member has applied the log.
+    pub fn release(&mut self, applied_index: u64) {
+        while let Some(first) = self
+            .0
+            .first_entry()
+            .filter(|first| first.key().index() <= applied_index)
+        {
+            first.remove();
+        }
+    }
+}
+
 /// What one node has of a group's log.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct LogReport {

@@ -137,6 +137,18 @@ fn committed_batches_behind_a_missing_entry_are_kept_as_spares() {
 }
 
 #[test]
+fn a_member_that_has_cut_its_log_still_supplies_the_later_entries() {
+    let (cut, mut log) = (without_batch(1), without_batch(5));
+    let missing = log.missing(LogPosition(id(2, 7))).expect("an entry");
+    assert!(copies_of(&reopened(&cut), missing, 0).is_empty());
+    let mut spare = cut.spare_entries();
+    log.supply(spare.copies(missing, 0));
+    assert_eq!(batches(&reopened(&log)), ALL);
+    spare.release(missing.index());
+    assert!(spare.copies(missing, 0).is_empty());
+}
+
+#[test]
 fn an_accepted_loss_costs_only_the_missing_entries() {
     let mut log = without_batch(5);
     log.fill(LogPosition(id(2, 7)), 10);
