@@ -34,6 +34,9 @@ const HOLD_MAX: Duration = Duration::from_secs(600);
 /// The same for a message that is close to the delivery limit.
 const HOLD_NEAR_LIMIT_MAX: Duration = Duration::from_secs(1);
 
+/// An attempt that ends after waiting this long for a confirm was held back by a slow destination.
+const SLOW_CONFIRM: Duration = Duration::from_millis(500);
+
 const HELD_TOO_LONG: &str = "the destination has accepted no message for 10 minutes, so the link \
                              has returned its messages to the source; check the destination";
 const PROBING: &str = "the link takes nothing from the source until the destination accepts a \
@@ -177,23 +180,33 @@ impl Forwarder<'_> {
     /// Fails if the attempt ends while it is held back near the limit. A series of short attempts
     /// would otherwise use up the limit before any of them had waited long enough to stop.
     pub(super) fn check_early_end(&self) -> Result<(), LinkError> {
-        if self.is_held_near_limit() {
+        let is_slow = self
+            .unanswered_since
+            .is_some_and(|since| since.elapsed() >= SLOW_CONFIRM);
+        if self.is_held_near_limit() || is_slow && self.is_near_limit() {
             return Err(LinkError::near_delivery_limit());
         }
         Ok(())
     }
 
     fn is_held_near_limit(&self) -> bool {
-        self.held_since().is_some() && self.source.margin() != Margin::Wide
+        self.restraint.held.is_some() && self.is_near_limit()
+    }
+
+    fn is_near_limit(&self) -> bool {
+        self.has_limit() && self.source.margin() != Margin::Wide
     }
 
     /// Returns since when the link has been held back with messages that have a delivery limit.
     fn held_since(&self) -> Option<Instant> {
         let (since, _) = self.restraint.held?;
-        let has_limit = self.options.ack_mode == AckMode::OnConfirm
+        self.has_limit().then_some(since)
+    }
+
+    fn has_limit(&self) -> bool {
+        self.options.ack_mode == AckMode::OnConfirm
             && !self.restraint.is_probing
-            && self.source.is_counting();
-        has_limit.then_some(since)
+            && self.source.is_counting()
     }
 
     /// Returns whether the end of this attempt is no reason for the next one to take nothing. Where
