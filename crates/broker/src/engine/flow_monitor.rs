@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use broker_core::Timestamp;
+use broker_core::{Millis, Timestamp};
 
 use super::Engine;
 use crate::base::clock;
+use crate::resources::trim::MemoryLevel;
 
 /// The time between two ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);
@@ -133,13 +134,16 @@ impl Engine {
         let alarms = &self.context.flow.alarms;
         let (used, explained) = (alarms.memory_used(), self.context.flow.memory.root.used());
         let freed = &self.context.flow.trim;
-        if !freed.lock().is_due(
-            now,
-            used,
-            explained,
-            alarms.is_low_on_memory()
-                || alarms.uses_percent(super::memory_monitor::NEAR_WATERMARK_PERCENT),
-        ) {
+        let level = if alarms.uses_percent(100) {
+            MemoryLevel::Alarm
+        } else if alarms.is_low_on_memory()
+            || alarms.uses_percent(super::memory_monitor::NEAR_WATERMARK_PERCENT)
+        {
+            MemoryLevel::NearAlarm
+        } else {
+            MemoryLevel::Normal
+        };
+        if !freed.lock().is_due(now, used, explained, level) {
             return;
         }
         let (freed, engine) = (Arc::clone(freed), self.weak_engine.clone());
@@ -153,7 +157,7 @@ impl Engine {
             };
             engine.context.flow.alarms.check_memory();
             let left = engine.context.flow.alarms.memory_used();
-            freed.lock().record_trim(used, left);
+            freed.lock().record_trim(used, left, Millis(elapsed_ms));
             engine.notify_alarms_cleared();
             tracing::debug!(
                 used,

@@ -17,10 +17,23 @@ const INTERVAL_MAX: Millis = Millis(600_000);
 /// The interval that applies when unexplained memory has grown by [`TRIM_BYTES_MIN`] since the last
 /// trim. Otherwise half of a backlog's memory would be freed blocks.
 const INTERVAL_GROWING: Millis = Millis(200);
+/// The shortest interval during an alarm, which may last only because freed memory is still resident.
+const INTERVAL_ALARM_MIN: Millis = Millis(500);
+/// A trim blocks the allocator. During an alarm, the interval is at least its duration times this.
+const ALARM_PAUSE_FACTOR: u64 = 20;
+
+/// How close the process is to its watermark.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemoryLevel {
+    Normal,
+    NearAlarm,
+    Alarm,
+}
 
 #[derive(Debug)]
 pub(crate) struct TrimSchedule {
     interval: Millis,
+    alarm_interval: Millis,
     last_at: Option<Timestamp>,
     /// The memory that messages did not account for after the last trim.
     last_unexplained_bytes: u64,
@@ -30,6 +43,7 @@ impl Default for TrimSchedule {
     fn default() -> Self {
         Self {
             interval: INTERVAL_MIN,
+            alarm_interval: INTERVAL_MIN,
             last_at: None,
             last_unexplained_bytes: 0,
         }
@@ -44,18 +58,19 @@ impl TrimSchedule {
         now: Timestamp,
         used_bytes: u64,
         explained_bytes: u64,
-        is_near_alarm: bool,
+        level: MemoryLevel,
     ) -> bool {
         let unexplained_bytes = used_bytes.saturating_sub(explained_bytes);
-        let bytes_min = if is_near_alarm {
+        let bytes_min = if level != MemoryLevel::Normal {
             TRIM_BYTES_MIN.min(used_bytes / NEAR_ALARM_DIVISOR)
         } else {
             TRIM_BYTES_MIN
         };
-        let timeout = match is_near_alarm {
+        let timeout = match level {
             _ if unexplained_bytes >= self.last_unexplained_bytes + bytes_min => INTERVAL_GROWING,
-            true => INTERVAL_MIN,
-            false => self.interval,
+            MemoryLevel::Alarm => self.alarm_interval,
+            MemoryLevel::NearAlarm => INTERVAL_MIN,
+            MemoryLevel::Normal => self.interval,
         };
         let waits = self
             .last_at
@@ -64,6 +79,8 @@ impl TrimSchedule {
             return false;
         }
         self.last_at = Some(now);
+        // The duration of this trim is not known yet.
+        self.alarm_interval = INTERVAL_MIN;
         self.last_unexplained_bytes = unexplained_bytes;
         true
     }
@@ -73,8 +90,10 @@ impl TrimSchedule {
         self.interval = INTERVAL_MIN;
     }
 
-    /// Records the resident memory before and after a trim.
-    pub(crate) fn record_trim(&mut self, before_bytes: u64, after_bytes: u64) {
+    /// Records the resident memory before and after a trim, and its duration.
+    pub(crate) fn record_trim(&mut self, before_bytes: u64, after_bytes: u64, duration: Millis) {
+        let pause_ms = duration.0 * ALARM_PAUSE_FACTOR;
+        self.alarm_interval = Millis(pause_ms.clamp(INTERVAL_ALARM_MIN.0, INTERVAL_MIN.0));
         let freed_bytes = before_bytes.saturating_sub(after_bytes);
         self.last_unexplained_bytes = self.last_unexplained_bytes.saturating_sub(freed_bytes);
         let helped = freed_bytes > before_bytes / EFFECTIVE_DIVISOR;
@@ -88,6 +107,7 @@ impl TrimSchedule {
 
 #[cfg(test)]
 mod tests {
+    use super::MemoryLevel::{Alarm, NearAlarm, Normal};
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -99,39 +119,50 @@ mod tests {
     #[test]
     fn memory_that_messages_account_for_causes_no_trim() {
         let mut freed = TrimSchedule::default();
-        assert!(!freed.is_due(at(0), 1_000 * MIB, 950 * MIB, false));
-        assert!(!freed.is_due(at(1), 60 * MIB, 0, false));
-        assert!(freed.is_due(at(2), 1_000 * MIB, 100 * MIB, false));
+        assert!(!freed.is_due(at(0), 1_000 * MIB, 950 * MIB, Normal));
+        assert!(!freed.is_due(at(1), 60 * MIB, 0, Normal));
+        assert!(freed.is_due(at(2), 1_000 * MIB, 100 * MIB, Normal));
     }
 
     #[test]
-    fn attempts_that_do_not_help_become_rare_but_not_during_an_alarm() {
+    fn attempts_that_do_not_help_become_rare_but_not_near_an_alarm() {
         let mut freed = TrimSchedule::default();
-        let mut attempts = |alarmed: bool, from: u64| {
+        let mut attempts = |level: MemoryLevel, from: u64| {
             let mut count = 0;
             for second in from..from + 3_600 {
-                if freed.is_due(at(second), 500 * MIB, 0, alarmed) {
+                if freed.is_due(at(second), 500 * MIB, 0, level) {
                     count += 1;
-                    freed.record_trim(500 * MIB, 490 * MIB);
+                    freed.record_trim(500 * MIB, 490 * MIB, Millis(1));
                 }
             }
             count
         };
-        assert!((5..15).contains(&attempts(false, 0)));
-        assert_eq!(attempts(true, 10_000), 360);
-        assert!(freed.is_due(at(20_000), 500 * MIB, 0, false));
-        freed.record_trim(500 * MIB, 100 * MIB);
-        assert!(freed.is_due(at(20_010), 500 * MIB, 0, false));
+        assert!((5..15).contains(&attempts(Normal, 0)));
+        assert_eq!(attempts(NearAlarm, 10_000), 360);
+        assert!(freed.is_due(at(20_000), 500 * MIB, 0, Normal));
+        freed.record_trim(500 * MIB, 100 * MIB, Millis(1));
+        assert!(freed.is_due(at(20_010), 500 * MIB, 0, Normal));
     }
 
     #[test]
     fn fast_growth_is_checked_soon_and_once_for_each_increase() {
         let mut freed = TrimSchedule::default();
-        assert!(freed.is_due(at(0), 100 * MIB, 0, false));
-        freed.record_trim(100 * MIB, 90 * MIB);
-        assert!(!freed.is_due(at(2), 150 * MIB, 0, false), "60 MiB more");
-        assert!(freed.is_due(at(3), 160 * MIB, 0, false), "70 MiB more");
-        freed.record_trim(160 * MIB, 155 * MIB);
-        assert!(!freed.is_due(at(5), 160 * MIB, 0, false));
+        assert!(freed.is_due(at(0), 100 * MIB, 0, Normal));
+        freed.record_trim(100 * MIB, 90 * MIB, Millis(1));
+        assert!(!freed.is_due(at(2), 150 * MIB, 0, Normal), "60 MiB more");
+        assert!(freed.is_due(at(3), 160 * MIB, 0, Normal), "70 MiB more");
+        freed.record_trim(160 * MIB, 155 * MIB, Millis(1));
+        assert!(!freed.is_due(at(5), 160 * MIB, 0, Normal));
+    }
+
+    #[test]
+    fn during_an_alarm_trims_are_as_frequent_as_their_duration_allows() {
+        for (duration_ms, interval_ms) in [(1, 500), (100, 2_000), (900, 10_000)] {
+            let mut freed = TrimSchedule::default();
+            assert!(freed.is_due(at(0), 140 * MIB, 0, Alarm));
+            freed.record_trim(140 * MIB, 135 * MIB, Millis(duration_ms));
+            assert!(!freed.is_due(Timestamp(interval_ms - 1), 135 * MIB, 0, Alarm));
+            assert!(freed.is_due(Timestamp(interval_ms), 135 * MIB, 0, Alarm));
+        }
     }
 }
