@@ -635,9 +635,7 @@ impl Queue {
         self.mark_stats_changed(context, state);
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
-        if state.machine.take_key_share_request() {
-            context.queues_with_keys.lock().insert(self.id);
-        }
+        self.request_key_share(context, state);
         let index_bytes = state.machine.index_bytes();
         if let Some(growth) = state.memory.set_index_bytes(index_bytes) {
             // Admission control cannot foresee this, and holds back the next publishes.
@@ -659,6 +657,14 @@ impl Queue {
         };
         self.admission
             .size_changed(context, self, now, size, arrived)
+    }
+
+    /// Lists the queue for `engine::key_shares`, if it remembers keys.
+    #[inline]
+    pub(crate) fn request_key_share(&self, context: &QueueContext, state: &mut QueueState) {
+        if state.machine.take_key_share_request() {
+            context.queues_with_keys.lock().insert(self.id);
+        }
     }
 
     /// Like `report_size`, after a change that this node's state machine did not make.

@@ -1,15 +1,31 @@
 //! Keeps the remembered deduplication keys within their share of the memory of the node and of each
 //! vhost. Every replica does this by its own node's limits.
 
+use std::sync::Arc;
+
 use broker_core::VhostName;
 use broker_core::work_queue::remembered_keys_max;
 use rustc_hash::FxHashMap;
 
 use super::Engine;
+use crate::queue::Queue;
 
 impl Engine {
-    /// Gives each queue that remembers keys its share. Called on each tick of the flow monitor.
+    /// Called on each tick of the flow monitor.
     pub(super) fn enforce_key_shares(&self) {
+        for queue in self.set_key_shares() {
+            // This lets a leader report the incident.
+            self.with_queue(&queue, |deferred| {
+                queue.enforce_rules(&self.context, deferred)
+            });
+            self.refresh_size(&queue);
+        }
+    }
+
+    /// Gives each queue that remembers keys its share, and returns those that had more. It runs no
+    /// queue rule, so a replay can call it.
+    pub(crate) fn set_key_shares(&self) -> Vec<Arc<Queue>> {
+        let mut cut = Vec::new();
         let context = &self.context;
         let listed = std::mem::take(&mut *context.queues_with_keys.lock());
         let mut by_vhost: FxHashMap<VhostName, Vec<_>> = FxHashMap::default();
@@ -30,19 +46,15 @@ impl Engine {
             // A queue without any key would leave the list, and never get a larger share.
             let share = share.min(node_share).max(1);
             for (queue, keys) in queues {
-                let has_keys = queue.with_state_unloaded(|state| {
+                queue.with_state_unloaded(|state| {
                     state.machine.set_key_share(share);
-                    state.machine.take_key_share_request()
+                    queue.request_key_share(context, state);
                 });
-                if has_keys == Some(true) {
-                    context.queues_with_keys.lock().insert(queue.id);
-                }
                 if keys > share {
-                    // This lets a leader report the incident.
-                    self.with_queue(&queue, |deferred| queue.enforce_rules(context, deferred));
-                    self.refresh_size(&queue);
+                    cut.push(queue);
                 }
             }
         }
+        cut
     }
 }

@@ -228,6 +228,7 @@ pub(crate) fn restore_removals(
         for id in entries {
             queue.remove_committed(&engine.context, state, EntryId(id))?;
         }
+        queue.request_key_share(&engine.context, state);
         Ok(())
     });
     restored.unwrap_or(Ok(()))

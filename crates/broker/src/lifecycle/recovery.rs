@@ -43,6 +43,10 @@ use crate::queue::Queue;
 use crate::queue::observer::QueueEvent;
 use crate::session::node::Node;
 
+/// The flow monitor does not run yet, so remembered keys are cut to their shares whenever this much
+/// has been replayed.
+const KEY_SHARE_STEP_BYTES: usize = 4 << 20;
+
 /// The queue checkpoints, read before the journal is replayed, and the work left for after the
 /// replay.
 struct RecoveredStores {
@@ -134,8 +138,15 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     // A queue below this id that does not exist now has been deleted.
     let next = engine.metadata.read().next_queue_id();
     engine.mark_queues_known_below(next.0);
-    let replayed =
-        recovery.replay::<OpenError>(|record| replay_record(node, &mut stores, record))?;
+    let mut step_bytes = 0;
+    let replayed = recovery.replay::<OpenError>(|record| {
+        step_bytes += record.payload.len();
+        if step_bytes >= KEY_SHARE_STEP_BYTES {
+            step_bytes = 0;
+            engine.set_key_shares();
+        }
+        replay_record(node, &mut stores, record)
+    })?;
     context.firehose.update(&engine.metadata.read());
     for id in &stores.reconfigured {
         let record = engine.metadata.read().queue_by_id(*id).cloned();
