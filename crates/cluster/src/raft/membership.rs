@@ -32,7 +32,7 @@ pub(super) fn unfinished_change(raft: &Raft) -> Option<BTreeSet<u64>> {
 
 fn learners(raft: &Raft) -> BTreeSet<u64> {
     let members = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
-    members.membership().learner_ids().collect()
+    members.membership().non_write_voter_ids().collect()
 }
 
 /// Commits the joint consensus that leads to these voters, unless the group is in one. openraft would
