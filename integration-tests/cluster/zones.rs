@@ -118,6 +118,62 @@ fn six_nodes_that_are_founded_in_three_zones_survive_the_loss_of_each() {
 }
 
 #[test]
+fn a_zone_with_half_of_the_nodes_gives_up_a_vote_until_a_voter_is_forgotten() {
+    fn setting(node: u64) -> String {
+        format!("node.zone={}", ZONES[(node as usize).saturating_sub(2)])
+    }
+    let voters = |cluster: &TestCluster| {
+        let groups = cluster.http(3).get("/api/cluster/groups");
+        let metadata = items(&groups).filter(|own| own["group"] == 0);
+        let members = Vec::from_iter(metadata.flat_map(|own| items(&own["members"])));
+        let votes = |node: &u64| members.iter().any(|own| own["node"] == name_of(*node));
+        Vec::from_iter((1..=4).filter(votes))
+    };
+    let mut cluster = TestCluster::with_own_setting(4, setting);
+    declare_all(&cluster.channel(1));
+    expect_after(MOVED_AFTER, "the voters", &3, || voters(&cluster).len());
+    expect_after(
+        MOVED_AFTER,
+        "one replica in each zone",
+        &vec![8, 8, 8],
+        || {
+            let nodes = cluster.http(3).get("/api/cluster/nodes");
+            let replicas_in = |zone: &str| {
+                let inside = items(&nodes).filter(|own| own["zone"] == zone);
+                inside.filter_map(|own| own["groups"].as_u64()).sum::<u64>()
+            };
+            ZONES.map(replicas_in).to_vec()
+        },
+    );
+    expect_after(MOVED_AFTER, "the problems", &Vec::new(), || {
+        cluster.http(3).problems("zone-majority")
+    });
+    let nodes = cluster.http(3).get("/api/cluster/nodes");
+    assert_eq!(items(&nodes).filter(|own| own["member"] == true).count(), 4);
+    let voter = voters(&cluster)[0];
+    let non_voter = 3 - voter;
+
+    cluster.kill(voter);
+    cluster.lose_disk(non_voter);
+    cluster.channel(3).declare(&QueueSpec::quorum("during"));
+    let mut confirmed = publish(&cluster, 3, "during");
+    for node in [voter, non_voter] {
+        cluster.restart_with(node, &["--set", &setting(node)]);
+    }
+    confirmed.extend(publish(&cluster, non_voter, "after"));
+    expect_delivered(&cluster, confirmed);
+
+    cluster.kill(voter);
+    expect_after(MOVED_AFTER, "the node is forgotten", &204, || {
+        let path = format!("/api/cluster/nodes/{voter}");
+        cluster.http(3).send("DELETE", &path, None).status
+    });
+    expect_after(MOVED_AFTER, "the voters", &vec![non_voter, 3, 4], || {
+        voters(&cluster)
+    });
+}
+
+#[test]
 fn five_nodes_that_get_tags_by_a_rolling_restart_survive_the_loss_of_each_zone() {
     let mut cluster = TestCluster::of_nodes(5, &[]);
     declare_all(&cluster.channel(1));

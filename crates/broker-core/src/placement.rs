@@ -95,6 +95,26 @@ impl Zones {
         })
     }
 
+    /// Returns the fewest of these nodes that must not vote, so that the others keep a majority
+    /// without any one zone. They are the last of their zone in the given order. There are none if no
+    /// choice achieves that, or while a node has no zone.
+    pub fn surplus_voters(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let mut voters = BTreeSet::from_iter(nodes.iter().copied());
+        let is_complete = nodes.iter().all(|node| self.of(*node).is_some());
+        let Some(large) = self.zone_with_half(&voters).filter(|_| is_complete) else {
+            return Vec::new();
+        };
+        let mut inside = nodes.to_vec();
+        inside.retain(|node| self.of(*node) == Some(large));
+        let outside = nodes.len() - inside.len();
+        let surplus = inside.split_off(outside.saturating_sub(1));
+        voters.retain(|node| !surplus.contains(node));
+        if voters.len() < FAULT_TOLERANT_SIZE_MIN || self.zone_with_half(&voters).is_some() {
+            return Vec::new();
+        }
+        surplus
+    }
+
     fn zone_with_half(&self, members: &BTreeSet<NodeId>) -> Option<&str> {
         let has_half = |node: &NodeId| (self.peers(*node, members) + 1) * 2 >= members.len();
         self.of(members.iter().copied().find(has_half)?)

@@ -73,6 +73,8 @@ pub(crate) struct NodeSettings {
 pub(crate) struct Plan {
     /// With 1, the node is standalone.
     pub(crate) machines: usize,
+    /// The zone of each node; empty if they have none.
+    zones: &'static [u64],
     pub(crate) groups: u32,
     pub(crate) group_size: usize,
     /// A node's number chooses among these.
@@ -185,6 +187,7 @@ impl Plan {
         let micros = Duration::from_micros;
         let mut plan = Self {
             machines,
+            zones: &[],
             groups,
             group_size,
             node_settings: [(); 3].map(|()| NodeSettings {

@@ -47,6 +47,27 @@ fn least_worst_loss(size: usize, nodes: &BTreeSet<NodeId>, zones: &Zones) -> usi
     losses.min().expect("there are enough nodes")
 }
 
+#[test]
+fn the_voters_are_the_largest_set_that_survives_the_loss_of_any_zone() {
+    let names = ["a", "a", "a", "a", "b", "b", "c"].map(Box::<str>::from);
+    let zones = Zones::from_iter((0..).map(NodeId).zip(names));
+    let survives = |voters: &BTreeSet<NodeId>| worst_loss(voters, &zones) * 2 < voters.len();
+    for bits in 0..=u8::MAX {
+        let nodes = nodes_of(bits);
+        let surplus = zones.surplus_voters(&Vec::from_iter(nodes.iter().copied()));
+        let voters = &nodes - &BTreeSet::from_iter(surplus);
+        let subsets = (0..=bits).map(|mask| nodes_of(bits & mask));
+        match subsets.filter(survives).map(|own| own.len()).max() {
+            // Node 7 has no zone.
+            Some(most) if !nodes.contains(&NodeId(7)) => {
+                assert!(survives(&voters) && voters.len() == most, "{nodes:?}");
+                assert_eq!(voters.first(), nodes.first());
+            }
+            _ => assert_eq!(voters, nodes),
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn spreading_keeps_the_sizes_and_is_optimal_and_stable(

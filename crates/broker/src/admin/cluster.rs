@@ -9,6 +9,7 @@ use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
 
 use crate::broker::Broker;
+use crate::replication::membership::voters::non_voters;
 use crate::replication::rpc::Leader;
 
 /// A node of the cluster.
@@ -31,7 +32,7 @@ pub struct ClusterNodeView {
 pub struct GroupView {
     /// The group's number. Group 0 holds the metadata.
     pub group: u32,
-    /// The nodes that have a replica.
+    /// The nodes that have a replica and a vote.
     pub members: Vec<u64>,
     /// The members that are reachable from this node.
     pub online: Vec<u64>,
@@ -132,6 +133,17 @@ impl Broker {
     pub fn metadata_group(&self) -> Option<GroupView> {
         let group = self.node().replication.as_ref()?.metadata_group()?;
         Some(self.group_view(0, cluster::ReplicaGroup::status(&**group)))
+    }
+
+    /// Returns the nodes that have a copy of the metadata, whether they vote or not.
+    pub fn metadata_members(&self) -> Vec<u64> {
+        let (Some(replication), Some(group)) = (&self.node().replication, self.metadata_group())
+        else {
+            return Vec::new();
+        };
+        let voters = Vec::from_iter(group.members.into_iter().map(NodeId));
+        let others = non_voters(replication, &voters);
+        voters.iter().chain(&others).map(|node| node.0).collect()
     }
 
     /// Returns the replica groups of the quorum queues.

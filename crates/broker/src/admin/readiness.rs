@@ -11,6 +11,7 @@ use broker_core::metadata::GroupId;
 use cluster::ReplicaGroup;
 
 use crate::broker::Broker;
+use crate::replication::membership::voters::non_voters;
 
 /// Why a node is not ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,7 +76,9 @@ impl Broker {
         let metadata = replication.metadata_group().map(|group| group.status());
         let queues = replication.used_groups().map(|group| group.status());
         for (group, status) in (0..).zip(metadata.into_iter().chain(queues)) {
-            let is_member = status.members.contains(&replication.me());
+            let is_member = status.members.contains(&replication.me())
+                || (group == 0
+                    && non_voters(replication, &status.members).contains(&replication.me()));
             // Every node joins the metadata group. A node with an empty log learns from the leader
             // which other groups it is in, or from the other nodes if there is no leader.
             let is_unknown = status.members.is_empty()

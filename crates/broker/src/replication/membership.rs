@@ -14,4 +14,5 @@ pub(crate) mod replicas;
 pub(crate) mod resize;
 mod rule_upgrade;
 mod transfer;
+pub(crate) mod voters;
 pub(super) mod zones;

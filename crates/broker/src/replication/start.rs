@@ -100,6 +100,7 @@ impl Replication {
             let metadata = self
                 .open_group(METADATA_STREAM, machine, &members, journal, commits)
                 .await?;
+            metadata.keep_learners();
             let set = self.metadata_group.set(metadata).is_ok();
             let mut groups = Vec::new();
             for group in GroupId::up_to(self.engine.group_count) {

@@ -109,14 +109,16 @@ struct ProbeReply {
 
 /// Returns whether the nodes that did not reply are no longer members: every reply lists the
 /// members, and each of those has replied or is the asker. No leader can be elected without one of
-/// them.
-fn all_members_replied(replies: &[ProbeReply], sender: NodeId) -> bool {
+/// them. With `keeps_learners`, some of the replies may come from nodes that do not vote.
+fn all_members_replied(replies: &[ProbeReply], sender: NodeId, keeps_learners: bool) -> bool {
     let has_replied =
         |node: &u64| *node == sender.0 || replies.iter().any(|reply| reply.from.0 == *node);
+    let is_voter = |reply: &ProbeReply| reply.members.contains(&reply.from.0);
     let agrees = |reply: &ProbeReply| {
-        reply.members.contains(&reply.from.0) && reply.members.iter().all(has_replied)
+        let may_be_learner = keeps_learners && !reply.members.is_empty();
+        (is_voter(reply) || may_be_learner) && reply.members.iter().all(has_replied)
     };
-    !replies.is_empty() && replies.iter().all(agrees)
+    replies.iter().any(is_voter) && replies.iter().all(agrees)
 }
 
 /// Returns whether any vote is for a later leader that a log ending at `last` does not know, even
@@ -605,7 +607,7 @@ impl Bootstrap {
         let all = !others.is_empty() && replies.len() == others.len();
         // A removed member may never reply, and the entry that removes it is not accepted until
         // this check passes.
-        let all = all || all_members_replied(&replies, here);
+        let all = all || all_members_replied(&replies, here, self.replica.keeps_learners());
         all.then(|| replies.into_iter().map(|reply| reply.log).collect())
     }
 
@@ -715,15 +717,24 @@ mod tests {
             incarnations: BTreeMap::new(),
             members: members.iter().copied().collect(),
         };
-        let with = |other| all_members_replied(&[reply_from(1, &[1, 3, 4]), other], NodeId(4));
+        let with =
+            |other| all_members_replied(&[reply_from(1, &[1, 3, 4]), other], NodeId(4), false);
         assert!(with(reply_from(3, &[1, 3, 4])));
         assert!(!with(reply_from(3, &[1, 2, 3, 4])));
         assert!(!with(reply_from(3, &[])));
         assert!(!all_members_replied(
             &[reply_from(1, &[1, 3, 4])],
-            NodeId(4)
+            NodeId(4),
+            false
         ));
-        assert!(!all_members_replied(&[], NodeId(4)));
+        assert!(!all_members_replied(&[], NodeId(4), false));
+
+        let with_learner = |members: &[u64], keeps_learners| {
+            let replies = [reply_from(1, &[1, 4]), reply_from(5, members)];
+            all_members_replied(&replies, NodeId(4), keeps_learners)
+        };
+        assert!(with_learner(&[1, 4], true) && !with_learner(&[1, 4], false));
+        assert!(!with_learner(&[1, 2, 4], true) && !with_learner(&[], true));
     }
 
     #[test]

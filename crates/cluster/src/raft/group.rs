@@ -277,6 +277,29 @@ impl<M: SnapshotMachine> RaftGroup<M> {
         }
     }
 
+    /// Makes a removed member a learner, which gets the log but has no vote, unless it has left the
+    /// cluster. Call it on every node, directly after opening the group.
+    pub fn keep_learners(&self) {
+        self.replica().keeps_learners.store(true, Ordering::Release);
+    }
+
+    /// Returns the voters and the learners, according to this node's log.
+    pub fn logged_nodes(&self) -> Vec<NodeId> {
+        let Some(raft) = self.replica().raft() else {
+            return Vec::new();
+        };
+        let stored = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
+        let nodes = stored.membership().nodes();
+        nodes.map(|(node, _)| NodeId(*node)).collect()
+    }
+
+    /// Starts to remove a learner, if this node is the leader and no change is in progress.
+    pub fn remove_learner(&self, node: NodeId) {
+        if self.committed_members().is_some() {
+            self.shared.member_changes.remove_learner(node.0);
+        }
+    }
+
     /// Starts to replace another member by `new` once that has caught up. It is one change, so a
     /// failure leaves the group with its old or its new members. Returns false if this node is not
     /// the leader, or if a change is in progress.

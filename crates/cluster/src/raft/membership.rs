@@ -142,9 +142,34 @@ impl MemberChanges {
         is_valid
     }
 
+    /// Starts to remove a learner, unless a change is in progress. openraft refuses it for a voter.
+    pub(super) fn remove_learner(&self, node: u64) {
+        let is_idle = !self.in_progress.load(Ordering::Acquire);
+        let Some(raft) = self.replica.raft().filter(|_| is_idle) else {
+            return;
+        };
+        self.replica.links.runtime().spawn(async move {
+            let change = ChangeMembers::RemoveNodes([node].into());
+            if let Err(error) = raft.change_membership(change, false).await {
+                tracing::warn!(node, %error, "failed to remove a learner from a replica group");
+            }
+        });
+    }
+
+    /// Returns whether the voters that are not among `members` become learners. A leader that
+    /// finishes its own removal does not, because it must step down.
+    fn is_demotion(&self, members: &BTreeSet<u64>) -> bool {
+        let others = self.replica.links.other_nodes();
+        let removed = &self.replica.members() - members;
+        self.replica.keeps_learners()
+            && members.contains(&self.replica.node().0)
+            && removed.iter().any(|node| others.contains(&NodeId(*node)))
+    }
+
     async fn replace_members(&self, raft: &Raft, members: BTreeSet<u64>) -> Result<(), String> {
+        let is_demotion = self.is_demotion(&members);
         let change = async |change| {
-            let changed = raft.change_membership(change, false).await;
+            let changed = raft.change_membership(change, is_demotion).await;
             changed.map(drop).map_err(|error| error.to_string())
         };
         // openraft refuses a change until the leader's first entry is committed.
@@ -157,11 +182,14 @@ impl MemberChanges {
             self.check_change(raft, &members).await?;
             // An earlier leader may have begun to add another node, which would keep its replica.
             let abandoned = &learners(raft) - &members;
-            if !abandoned.is_empty() {
+            if !abandoned.is_empty() && !self.replica.keeps_learners() {
                 change(ChangeMembers::RemoveNodes(abandoned)).await?;
             }
+            let stays = self.replica.keeps_learners() && learners(raft).contains(node);
             if !self.catch_up_learner(raft, *node).await? {
-                change(ChangeMembers::RemoveNodes([*node].into())).await?;
+                if !stays {
+                    change(ChangeMembers::RemoveNodes([*node].into())).await?;
+                }
                 return Err(format!("node {node} did not catch up with the leader"));
             }
         }

@@ -32,7 +32,8 @@ const NO_CONTACT_AFTER: Duration = Duration::from_secs(3);
 /// and learners, and may have purged the entries with which this log would be compared.
 pub(super) async fn resolve_tail_if_removed(replica: &Replica, bootstrap: &Bootstrap, raft: &Raft) {
     let applied = replica.applied_index();
-    if applied >= replica.log.last_index() {
+    // In a group that keeps its learners, the leader goes on replicating to a former voter.
+    if applied >= replica.log.last_index() || replica.keeps_learners() {
         return;
     }
     let Some(announced) = replica.non_member.leader(replica.term()) else {

@@ -38,6 +38,8 @@ pub(super) struct Replica {
     pub(super) last_contact: LastContact,
     pub(super) non_member: NonMemberView,
     pub(super) followers: FollowerAcks,
+    /// See `RaftGroup::keep_learners`.
+    pub(super) keeps_learners: AtomicBool,
     pub(super) closed: AtomicBool,
     pub(super) applied_index: AtomicU64,
     /// The machine index that the state machine's checkpoints cover.
@@ -57,6 +59,7 @@ impl Replica {
             last_contact: LastContact::default(),
             non_member: NonMemberView::default(),
             followers: FollowerAcks::default(),
+            keeps_learners: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             applied_index: AtomicU64::new(covered),
             covered: AtomicU64::new(covered),
@@ -69,6 +72,10 @@ impl Replica {
 
     pub(super) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn keeps_learners(&self) -> bool {
+        self.keeps_learners.load(Ordering::Acquire)
     }
 
     pub(super) fn applied_index(&self) -> u64 {

@@ -26,7 +26,7 @@ pub(super) fn paths() -> RouteTable {
 }
 
 async fn list(query: ListQuery, State(api): State<Api>) -> Response {
-    let metadata = api.broker().metadata_group();
+    let members = api.broker().metadata_members();
     let groups = group_views::all(&api);
     let here = api.broker().cluster_node();
     let zones = api.broker().metadata().zones();
@@ -38,9 +38,7 @@ async fn list(query: ListQuery, State(api): State<Api>) -> Response {
         let leads = groups
             .iter()
             .filter(|group| group.has_majority() && group.leader == Some(node.node));
-        let is_member = metadata
-            .as_ref()
-            .is_some_and(|group| group.members.contains(&node.node));
+        let is_member = members.contains(&node.node);
         let row = json!({
             "number": node.node,
             "name": node.name,

@@ -54,8 +54,10 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
         }
         for (group, first) in status.groups.iter().zip(&statuses[0].groups) {
             // A group that is reserved for queues with more replicas has one on every node.
-            let has_all_nodes = group.group == 0 || reserved.contains(&Place::Group(group.group));
-            let size = if has_all_nodes {
+            let has_all_nodes = reserved.contains(&Place::Group(group.group));
+            let size = if group.group == 0 {
+                cluster.plan.metadata_voters(numbers.len())
+            } else if has_all_nodes {
                 numbers.len()
             } else {
                 cluster.plan.group_size

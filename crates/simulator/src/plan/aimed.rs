@@ -111,6 +111,7 @@ impl AimedRun {
         let unleased = queue.may_have_unleased_dead_letters();
         Plan {
             machines: 3,
+            zones: &[],
             groups: 1,
             group_size: 3,
             node_settings: [NodeSettings {

@@ -60,7 +60,7 @@ pub(crate) enum Scenario {
     LatePurge,
     /// The segments of a running member are damaged before it delivers a backlog or sends a snapshot.
     DamagedSegments,
-    /// Five or six nodes in three zones lose each zone in turn.
+    /// Four to six nodes in three zones, even or not, lose each zone in turn.
     ZoneLoss,
     /// Publishers offer more than the disks of all nodes take.
     Overload,

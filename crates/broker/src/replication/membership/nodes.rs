@@ -14,11 +14,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use broker_core::metadata::{GroupId, MetadataChange};
-use broker_core::placement::Zones;
 use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
-use super::reconcile::next_change;
+use super::voters::{change_voters, non_voters};
 use crate::replication::{ClusterMember, Replication};
 
 /// How often the membership task runs.
@@ -174,7 +173,7 @@ impl Replication {
         let mut known = self.nodes.addresses.write();
         for (node, address) in known
             .iter()
-            .filter(|(node, _)| self.is_metadata_voter(**node))
+            .filter(|(node, _)| self.is_metadata_member(**node))
         {
             if !roster.is_forgotten(*node) {
                 nodes.entry(*node).or_insert_with(|| address.clone());
@@ -216,16 +215,17 @@ impl Replication {
             return PeerStatus::Member;
         }
         match self.nodes.peer_status(node) {
-            PeerStatus::Unknown if self.is_metadata_voter(node) => PeerStatus::Member,
+            PeerStatus::Unknown if self.is_metadata_member(node) => PeerStatus::Member,
             known => known,
         }
     }
 
-    /// Returns whether a node is a voter of the metadata group, and therefore part of the cluster.
+    /// Returns whether a node is a member of the metadata group, and therefore part of the cluster.
     /// After a start, the entry that records its join may be impossible to commit without its vote.
-    fn is_metadata_voter(&self, node: NodeId) -> bool {
-        self.metadata_group()
-            .is_some_and(|group| group.status().members.contains(&node))
+    fn is_metadata_member(&self, node: NodeId) -> bool {
+        self.metadata_group().is_some_and(|group| {
+            group.status().members.contains(&node) || group.logged_nodes().contains(&node)
+        })
     }
 
     /// Announces this node's address to the others. Members treat that as a request to join, and
@@ -286,13 +286,17 @@ impl Replication {
         let status = metadata.status();
         if self.context().is_starting() {
             self.dial_stored_voters(&status.members);
+            // A learner may have become a voter while this node was down.
+            self.dial_stored_voters(&metadata.logged_nodes());
         }
         self.address_book
             .update(self.nodes.all(), self.context().is_starting());
         self.adopt_cluster_id();
         // The first part of a log can name this node, and none of those that must send the rest.
         let is_catching_up = !status.votes && self.context().is_starting();
-        let waiting = is_catching_up || !status.members.contains(&self.me());
+        let is_member = status.members.contains(&self.me())
+            || non_voters(self, &status.members).contains(&self.me());
+        let waiting = is_catching_up || !is_member;
         if self.nodes.is_joining.swap(waiting, Ordering::AcqRel) && !waiting {
             // This node has joined, so the metadata replaces the addresses that it learned before.
             self.refresh_nodes();
@@ -307,17 +311,7 @@ impl Replication {
         let nodes = self.nodes.ids();
         if status.leader == Some(self.me()) {
             self.record_initial_members();
-            // Every node is a member of the metadata group.
-            if let Some(change) = next_change(
-                &status,
-                &nodes,
-                nodes.len(),
-                |node| self.links.is_up(node),
-                |_| 0,
-                &Zones::default(),
-            ) {
-                self.start_member_change("metadata", &**metadata, change);
-            }
+            change_voters(self, &status, &nodes);
         }
         for (number, group) in (1..)
             .map(GroupId)
@@ -355,7 +349,7 @@ impl Replication {
         // A node that was removed a moment ago may still be a voter.
         let is_missed = || {
             nodes.address(from).is_none()
-                && self.is_metadata_voter(from)
+                && self.is_metadata_member(from)
                 && nodes.peer_status(from) != PeerStatus::Removed
         };
         if nodes.is_joining.load(Ordering::Acquire) || is_missed() {

@@ -47,7 +47,7 @@ pub(crate) struct ResizeView<'a> {
     pub(crate) resize: Resize,
     pub(crate) staying: BTreeSet<NodeId>,
     pub(crate) leaving: BTreeSet<NodeId>,
-    /// The members of the metadata group.
+    /// The voters of the metadata group. Its other members count too, unless nodes are leaving.
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) statements: Statements,
 }
@@ -70,16 +70,22 @@ impl<'a> ResizeView<'a> {
             let text = replication.gossip.stated_nodes(*node, replication.me());
             statements.insert(*node, text.and_then(|text| text.parse().ok()));
         }
-        let (leaving, staying) = nodes.into_iter().partition(|node| resize.is_leaving(*node));
+        let (leaving, staying): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            nodes.into_iter().partition(|node| resize.is_leaving(*node));
         let voters = replication
             .metadata_group()
             .map(|group| group.status().members);
+        let mut voters = voters.unwrap_or_default();
+        if leaving.is_empty() {
+            let others = super::voters::non_voters(replication, &voters);
+            voters.extend(others);
+        }
         Self {
             replication,
             resize,
             staying,
             leaving,
-            voters: voters.into_iter().flatten().collect(),
+            voters: voters.into_iter().collect(),
             statements,
         }
     }

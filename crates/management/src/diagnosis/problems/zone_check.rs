@@ -33,14 +33,17 @@ pub(super) fn run(check: &mut Check<'_>) {
     }
     drop(metadata);
     if !zones.is_empty() {
-        let nodes = BTreeSet::from_iter(metadata_group.members.iter().copied().map(NodeId));
+        let nodes = Vec::from_iter(api.broker().metadata_members().into_iter().map(NodeId));
+        let has_surplus_voters = !zones.surplus_voters(&nodes).is_empty();
+        let nodes = BTreeSet::from_iter(nodes);
         let without_zone = nodes.iter().filter(|node| zones.of(**node).is_none());
         risks
             .nodes_without_zone
             .extend(without_zone.map(|node| node.0));
         for view in std::iter::once(metadata_group).chain(group_views::all(api)) {
             let members = BTreeSet::from_iter(view.members.iter().copied().map(NodeId));
-            if let Some(critical) = zones.critical_zone(&members, &nodes) {
+            if let Some(mut critical) = zones.critical_zone(&members, &nodes) {
+                critical.is_avoidable |= view.group == 0 && has_surplus_voters;
                 risks.groups.entry(critical).or_default().push(view.group);
             }
         }
