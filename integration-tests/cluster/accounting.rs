@@ -7,8 +7,8 @@ use crate::local_cluster::{TestCluster, name_of, others};
 
 const DEFAULT_QUEUE: &str = "sluicemq.dead-letters";
 
-/// Returns a cluster whose queue `work` gives its two messages up at their first counted requeue,
-/// and the leader of that queue.
+/// Returns a cluster whose queue `work` dead-letters each of its two messages at the first counted
+/// requeue, and the leader of that queue.
 fn start_without_retries(settings: &[&str]) -> (TestCluster, u64) {
     let cluster = TestCluster::of_nodes(3, settings);
     let channel = cluster.channel(1);

@@ -1,11 +1,11 @@
-//! Consumers without a prefetch meet more than an outbox or a link may hold.
+//! Backlogs that exceed what a connection's outbox or a link between nodes may buffer.
 
 use integration_tests::request::basic_consume;
 use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 
 use crate::local_cluster::TestCluster;
 
-/// One message of each is 200 MiB.
+/// One message in each queue makes 200 MiB in total.
 const QUEUES: usize = 100;
 const BODY_BYTES: usize = 2 << 20;
 
@@ -27,7 +27,7 @@ fn many_consumers_of_one_connection_take_turns_on_any_node() {
                 .iter()
                 .map(|queue| basic_consume(&ConsumerSpec::of(queue).no_ack())),
         );
-        // Nothing is read before all of them are there.
+        // The client reads nothing until all consumers are registered.
         home.expect_consumers(&queues[QUEUES - 1], 1);
         for _ in &queues {
             assert_eq!(channel.expect_delivery().body.len(), BODY_BYTES);

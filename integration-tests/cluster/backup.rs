@@ -131,10 +131,10 @@ impl Archive {
 }
 
 #[track_caller]
-fn expect_failure(output: &Output, words: &str) {
+fn expect_failure(output: &Output, expected: &str) {
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(
-        !output.status.success() && text.contains(words),
+        !output.status.success() && text.contains(expected),
         "{output:?}"
     );
 }
@@ -315,8 +315,8 @@ fn damage_on_another_node_fails_the_backup_until_it_is_accepted() {
     damage_message(&dir.join(SEGMENT), 100);
     let archive = Archive::new();
     let failed = archive.try_save(cluster.node(1), &[]);
-    for words in ["node 3", SEGMENT, "accept-loss"] {
-        expect_failure(&failed, words);
+    for expected in ["node 3", SEGMENT, "accept-loss"] {
+        expect_failure(&failed, expected);
     }
     let left = std::fs::read_dir(archive.0.path());
     assert_eq!(left.expect("It exists.").count(), 0);
@@ -338,9 +338,9 @@ fn a_backup_fails_while_a_file_of_dead_letters_would_be_missing_from_it() {
     let (archive, file) = (Archive::new(), node.data_dir().join("dead-letters.0a"));
     std::fs::write(&file, "").expect("It can be written.");
     let refused = archive.try_save(&node, &[]);
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let stderr = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success(), "{refused:?}");
-    assert!(said.contains("default dead-letter queue"), "{said}");
+    assert!(stderr.contains("default dead-letter queue"), "{stderr}");
     std::fs::remove_file(file).expect("It exists.");
     archive.save(&node);
 }

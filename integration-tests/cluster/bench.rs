@@ -23,12 +23,12 @@ use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpe
 
 use crate::local_cluster::{NODES, TestCluster};
 
-const QUEUES_USUALLY: u32 = 10_000;
-/// Declares that wait for their answers at once.
+const DEFAULT_QUEUES: u32 = 10_000;
+/// The maximum number of declarations in flight.
 const WINDOW: u32 = 200;
 /// How long the idle cluster is watched.
 const IDLE: Duration = Duration::from_secs(20);
-/// Time for what the declares left to do.
+/// The time allowed for background work after the declarations.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
 /// More queues than there are replica groups: each group has one among the first.
 const GROUPS: u32 = 8;
@@ -41,7 +41,7 @@ fn main() {
     let queues = std::env::args()
         .skip(1)
         .find_map(|word| word.parse().ok())
-        .unwrap_or(QUEUES_USUALLY);
+        .unwrap_or(DEFAULT_QUEUES);
     let mut cluster = TestCluster::start();
     let empty_rss = rss_mib(&cluster);
     declare(&cluster, queues);
@@ -95,7 +95,7 @@ fn idle(cluster: &TestCluster) {
     );
 }
 
-/// One node leads everything and dies: how long until a message that is published afterwards comes.
+/// Kills a node that leads all groups, and measures the time until new messages are delivered.
 fn fail_over(cluster: &mut TestCluster) {
     for queue in 0..GROUPS {
         cluster.move_leader(&name(queue), 1, 2);
@@ -130,7 +130,7 @@ fn fail_over(cluster: &mut TestCluster) {
 
 fn until_confirmed(publisher: &Channel, queue: &str) {
     let publication = Publication::to_queue(queue, "after").with(Properties::persistent());
-    // A nack is the honest answer of a group whose leader just died.
+    // A group whose leader has just died may nack.
     while !publisher.publish_confirmed(&publication) {
         sleep(Duration::from_millis(10));
     }

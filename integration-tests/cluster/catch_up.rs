@@ -1,4 +1,4 @@
-//! A member that was away has what the others have, before it is asked to lead.
+//! A member that was down catches up with the others before it becomes leader.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::local_cluster::{NODES, TestCluster};
 const BEFORE: usize = 100;
 const MEANWHILE: usize = 200;
 
-/// The very first queue of a cluster: its log comes back before the news that there is a queue.
+/// After a restart, the log of a cluster's first queue is replayed before its declaration.
 #[test]
 fn a_killed_member_comes_back_with_every_message_of_the_first_queue() {
     let mut cluster = TestCluster::start();
@@ -30,14 +30,14 @@ fn a_killed_member_comes_back_with_every_message_of_the_first_queue() {
     for node in 1..=NODES {
         let http = cluster.http(node);
         let held = || http.get("/api/queues/%2F/first")["messages"].as_u64();
-        // One whose confirm did not come in time may be there as well.
+        // A message that was not confirmed in time may be stored too.
         expect_soon("every message is there", &true, || {
             held().is_some_and(|held| held >= confirmed)
         });
     }
 }
 
-/// Logs that begin with entries of the consensus alone, which no batch stands behind.
+/// These logs begin with Raft's own entries, which carry no batch.
 #[test]
 fn a_new_cluster_keeps_what_was_confirmed_through_clean_restarts_of_all_nodes() {
     let mut cluster = TestCluster::start();
@@ -69,7 +69,7 @@ fn a_new_cluster_keeps_what_was_confirmed_through_clean_restarts_of_all_nodes() 
 }
 
 #[test]
-fn a_member_that_had_its_state_from_the_others_starts_again() {
+fn a_member_that_was_rebuilt_from_its_peers_can_restart() {
     let mut cluster = TestCluster::start();
     let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum("q"));
@@ -85,7 +85,7 @@ fn a_member_that_had_its_state_from_the_others_starts_again() {
 }
 
 #[test]
-fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart() {
+fn a_deleted_policy_has_no_effect_under_the_next_leader_or_after_a_restart() {
     let mut cluster = TestCluster::start();
     let (http, path) = (cluster.http(1), "/api/policies/%2F/tight");
     let definition = serde_json::json!({"max-length": 2, "message-ttl": 1});
@@ -96,12 +96,12 @@ fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart()
     channel.declare(&QueueSpec::durable("local"));
     cluster.expect_voters(std::iter::once("replicated".to_owned()));
     http.delete(path);
-    let add_ten = |cluster: &TestCluster, in_all| {
+    let add_ten = |cluster: &TestCluster, total| {
         let channel = cluster.channel(1);
         for queue in ["replicated", "local"] {
             let message = Publication::to_queue(queue, "m").with(Properties::persistent());
             assert!((0..10).all(|_| channel.publish_confirmed(&message)));
-            channel.expect_ready(queue, in_all);
+            channel.expect_ready(queue, total);
         }
     };
     add_ten(&cluster, 10);
@@ -113,14 +113,14 @@ fn a_policy_that_was_lifted_stays_so_under_the_next_leader_and_after_a_restart()
     add_ten(&cluster, 30);
 }
 
-/// The queue's declaration is applied again before that of its dead letters' queue.
+/// At the start, the queue's declaration is replayed before that of its dead-letter queue.
 #[test]
-fn what_expired_while_its_node_was_away_finds_its_dead_letter_queue() {
-    const LIVES: Duration = Duration::from_millis(500);
+fn a_message_that_expires_while_its_node_is_down_is_dead_lettered() {
+    const TTL: Duration = Duration::from_millis(500);
     let mut cluster = TestCluster::start();
     let channel = cluster.channel(1);
     let brief = QueueSpec::durable("brief")
-        .argument("x-message-ttl", LIVES.as_millis() as i32)
+        .argument("x-message-ttl", TTL.as_millis() as i32)
         .argument("x-dead-letter-exchange", "")
         .argument("x-dead-letter-routing-key", "dead");
     channel.declare(&brief);
@@ -128,7 +128,7 @@ fn what_expired_while_its_node_was_away_finds_its_dead_letter_queue() {
     let message = Publication::to_queue("brief", "m").with(Properties::persistent());
     assert!(channel.publish_confirmed(&message));
     cluster.kill(1);
-    std::thread::sleep(LIVES);
+    std::thread::sleep(TTL);
     cluster.restart(&[1]);
     assert_eq!(cluster.channel(1).get_soon("dead").text(), "m");
 }

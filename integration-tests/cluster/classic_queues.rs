@@ -1,4 +1,5 @@
-//! Classic queues go with their node, and durable ones come back with it, as clients of other nodes see it.
+//! Classic queues as clients of other nodes see them: a queue is unavailable while its node is
+//! down, and a durable one recovers when the node restarts.
 
 use std::process::Command;
 use std::thread;
@@ -33,7 +34,7 @@ fn what_is_confirmed_while_the_node_of_a_queue_starts_is_in_the_queue() {
 }
 
 #[test]
-fn a_queue_of_another_node_takes_its_capacity_and_the_message_that_tips_it() {
+fn a_queue_on_another_node_accepts_its_capacity_plus_one_message() {
     let cluster = TestCluster::start();
     cluster
         .channel(1)
@@ -44,7 +45,7 @@ fn a_queue_of_another_node_takes_its_capacity_and_the_message_that_tips_it() {
 }
 
 #[test]
-fn a_publisher_goes_on_when_its_full_queue_is_emptied_after_a_restart() {
+fn a_publisher_resumes_when_its_full_queue_is_purged_after_a_restart() {
     let mut cluster = TestCluster::start();
     cluster
         .channel(1)
@@ -59,7 +60,7 @@ fn a_publisher_goes_on_when_its_full_queue_is_emptied_after_a_restart() {
 }
 
 #[test]
-fn the_exclusive_queue_of_a_dead_node_does_not_spoil_publishes_for_good() {
+fn confirms_resume_after_the_node_of_a_bound_exclusive_queue_dies() {
     let mut cluster = TestCluster::start();
     let (subscriber, publisher) = (cluster.channel(1), cluster.channel(2));
     let own = subscriber.declare(&QueueSpec::durable("").exclusive()).name;
@@ -93,7 +94,7 @@ fn an_exclusive_queue_whose_connection_ends_without_a_majority_is_deleted_later(
 }
 
 #[test]
-fn dead_letters_go_as_soon_as_the_node_of_their_target_is_back() {
+fn dead_letters_are_sent_as_soon_as_the_node_of_their_target_is_back() {
     let cluster = TestCluster::of_nodes(NODES, &[SHORT_NODE_TIMEOUT]);
     let source = QueueSpec::quorum("source")
         .argument("x-dead-letter-exchange", "")

@@ -1,5 +1,5 @@
-//! Publishers and consumers that go on whatever becomes of their nodes, and write down what they see.
-//! Each has a thread, and a connection to one node, which it opens again when it ends.
+//! Publishers and consumers that keep running through node failures and record what they observe.
+//! Each has a thread and a connection to one node, and reconnects when that closes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,27 +12,27 @@ use integration_tests::connection::{Incoming, encode_publish};
 use integration_tests::request::{basic_ack, basic_consume, basic_nack, basic_qos, confirm_select};
 use integration_tests::{Connection, ConsumerSpec, Method, Properties, Publication};
 
-use crate::history::{History, Id, What};
+use crate::history::{EventKind, History, Id};
 
 /// Queues of a test: enough that each node leads some.
-pub(crate) const LINES: u32 = 6;
+pub(crate) const LOAD_QUEUES: u32 = 6;
 
-pub(crate) fn line(number: u32) -> String {
+pub(crate) fn load_queue(number: u32) -> String {
     format!("line.{number}")
 }
 
 /// How long a node may take to answer a client before the client tries again.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-const DIAL_AGAIN: Duration = Duration::from_millis(200);
-/// How long a client waits for its socket at once.
-const TURN: Duration = Duration::from_millis(5);
-/// Publishes without outcome of one publisher.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// The timeout of one read from the socket.
+const READ_TIMEOUT: Duration = Duration::from_millis(5);
+/// The maximum number of unconfirmed publishes per publisher.
 const WINDOW: usize = 30;
 const PREFETCH: u16 = 20;
 /// Deliveries that a consumer acks with one ack, when they come fast.
 const ACK_EVERY: usize = 8;
-/// One delivery in so many is given back.
-const GIVEN_BACK_ONE_IN: u64 = 97;
+/// One message in this many may be requeued.
+const REQUEUE_ONE_IN: u64 = 97;
 
 pub(crate) struct Clients {
     publishing: Arc<AtomicBool>,
@@ -51,23 +51,24 @@ impl Clients {
                 node: *node,
                 address: *address,
                 history: history.clone(),
-                go_on: publishing.clone(),
+                running: publishing.clone(),
                 next: 0,
             };
             spawn(move || publisher.run())
         });
-        let consumers = (0..LINES)
-            .zip(nodes.iter().cycle())
-            .map(|(queue, (node, address))| {
-                let consumer = Consumer {
-                    node: *node,
-                    address: *address,
-                    queue,
-                    history: history.clone(),
-                    go_on: consuming.clone(),
-                };
-                spawn(move || consumer.run())
-            });
+        let consumers =
+            (0..LOAD_QUEUES)
+                .zip(nodes.iter().cycle())
+                .map(|(queue, (node, address))| {
+                    let consumer = Consumer {
+                        node: *node,
+                        address: *address,
+                        queue,
+                        history: history.clone(),
+                        running: consuming.clone(),
+                    };
+                    spawn(move || consumer.run())
+                });
         Clients {
             publishers: publishers.collect(),
             consumers: consumers.collect(),
@@ -76,7 +77,7 @@ impl Clients {
         }
     }
 
-    /// Publishes no more; true once every publish has its outcome.
+    /// Stops publishing. Returns whether all publishers got their outcomes within `limit`.
     pub(crate) fn stop_publishing(&self, limit: Duration) -> bool {
         self.publishing.store(false, Ordering::Release);
         let end = Instant::now() + limit;
@@ -84,12 +85,12 @@ impl Clients {
             if Instant::now() > end {
                 return false;
             }
-            sleep(DIAL_AGAIN);
+            sleep(RETRY_DELAY);
         }
         true
     }
 
-    /// Ends the consumers; a panic of any client is the test's.
+    /// Stops all clients, and fails the test if one of them panicked.
     pub(crate) fn end(mut self) {
         self.stop();
         let publishers = self.publishers.drain(..);
@@ -105,7 +106,7 @@ impl Clients {
 }
 
 impl Drop for Clients {
-    /// A test that failed leaves nobody behind who dials its dead nodes.
+    /// Stops the clients of a failed test, which would otherwise keep reconnecting.
     fn drop(&mut self) {
         self.stop();
     }
@@ -115,53 +116,53 @@ struct Publisher {
     node: u64,
     address: SocketAddr,
     history: History,
-    go_on: Arc<AtomicBool>,
+    running: Arc<AtomicBool>,
     next: u64,
 }
 
 impl Publisher {
     fn run(mut self) {
-        while self.go_on.load(Ordering::Acquire) {
+        while self.running.load(Ordering::Acquire) {
             let opened = Connection::try_open(self.address, ANSWER_WITHIN)
                 .filter(|own| own.try_call(1, &confirm_select(), ANSWER_WITHIN).is_some());
             match opened {
                 Some(connection) => self.publish_on(&connection),
-                None => sleep(DIAL_AGAIN),
+                None => sleep(RETRY_DELAY),
             }
         }
     }
 
-    /// Until the connection ends, or all that was published has its outcome and no more is wanted.
+    /// Publishes until the connection closes, or until stopped with no confirm outstanding.
     fn publish_on(&mut self, connection: &Connection) {
-        let mut open: BTreeMap<u64, Id> = BTreeMap::new();
+        let mut unconfirmed: BTreeMap<u64, Id> = BTreeMap::new();
         let mut tag = 0;
         loop {
-            let go_on = self.go_on.load(Ordering::Acquire);
-            if !go_on && open.is_empty() {
+            let running = self.running.load(Ordering::Acquire);
+            if !running && unconfirmed.is_empty() {
                 return;
             }
-            if go_on && open.len() < WINDOW {
+            if running && unconfirmed.len() < WINDOW {
                 tag += 1;
                 let id = self.next_id();
-                open.insert(tag, id);
+                unconfirmed.insert(tag, id);
                 if !self.publish(connection, id) {
                     return;
                 }
             }
-            match connection.receive(TURN) {
+            match connection.receive(READ_TIMEOUT) {
                 None | Some(Incoming::Heartbeat) => {}
                 Some(Incoming::Gone) => return,
                 Some(Incoming::Method { method, .. }) => {
-                    let what = match method.name {
-                        "basic.ack" => What::Confirmed,
-                        "basic.nack" => What::Refused,
-                        // It goes on, and what it sends meanwhile must keep its order.
+                    let kind = match method.name {
+                        "basic.ack" => EventKind::Confirmed,
+                        "basic.nack" => EventKind::Nacked,
+                        // Keep publishing: messages sent while blocked must stay in order.
                         "connection.blocked" | "connection.unblocked" => continue,
-                        // A close: whatever is open has no outcome.
+                        // After a close, the unconfirmed publishes get no outcome.
                         _ => return,
                     };
-                    for id in settled(&method, &mut open) {
-                        self.history.note(self.node, id, what);
+                    for id in settled(&method, &mut unconfirmed) {
+                        self.history.record(self.node, id, kind);
                     }
                 }
             }
@@ -171,27 +172,29 @@ impl Publisher {
     fn next_id(&mut self) -> Id {
         self.next += 1;
         Id {
-            queue: (self.next % u64::from(LINES)) as u32,
+            queue: (self.next % u64::from(LOAD_QUEUES)) as u32,
             publisher: self.node as u32,
             number: self.next,
         }
     }
 
     fn publish(&self, connection: &Connection, id: Id) -> bool {
-        self.history.note(self.node, id, What::Published);
-        let publication = Publication::to_queue(&line(id.queue), id.body());
+        self.history.record(self.node, id, EventKind::Published);
+        let publication = Publication::to_queue(&load_queue(id.queue), id.body());
         let publication = publication.with(Properties::persistent());
-        let octets = encode_publish(1, &publication, connection.frame_max());
-        connection.try_send_bytes(&octets).is_ok()
+        let bytes = encode_publish(1, &publication, connection.frame_max());
+        connection.try_send_bytes(&bytes).is_ok()
     }
 }
 
-/// What an outcome is about.
-fn settled(method: &Method, open: &mut BTreeMap<u64, Id>) -> Vec<Id> {
+/// Removes and returns the publishes that an ack or nack covers.
+fn settled(method: &Method, unconfirmed: &mut BTreeMap<u64, Id>) -> Vec<Id> {
     let (tag, multiple) = (method.number(0), method.bit(1));
     let from = if multiple { 0 } else { tag };
-    let tags: Vec<u64> = open.range(from..=tag).map(|(tag, _)| *tag).collect();
-    tags.iter().filter_map(|tag| open.remove(tag)).collect()
+    let tags: Vec<u64> = unconfirmed.range(from..=tag).map(|(tag, _)| *tag).collect();
+    tags.iter()
+        .filter_map(|tag| unconfirmed.remove(tag))
+        .collect()
 }
 
 struct Consumer {
@@ -199,13 +202,13 @@ struct Consumer {
     address: SocketAddr,
     queue: u32,
     history: History,
-    go_on: Arc<AtomicBool>,
+    running: Arc<AtomicBool>,
 }
 
 impl Consumer {
     fn run(self) {
-        let consume = basic_consume(&ConsumerSpec::of(&line(self.queue)));
-        while self.go_on.load(Ordering::Acquire) {
+        let consume = basic_consume(&ConsumerSpec::of(&load_queue(self.queue)));
+        while self.running.load(Ordering::Acquire) {
             let opened = Connection::try_open(self.address, ANSWER_WITHIN).filter(|own| {
                 own.try_call(1, &basic_qos(PREFETCH), ANSWER_WITHIN)
                     .is_some()
@@ -213,15 +216,15 @@ impl Consumer {
             });
             match opened {
                 Some(connection) => self.consume_on(&connection),
-                None => sleep(DIAL_AGAIN),
+                None => sleep(RETRY_DELAY),
             }
         }
     }
 
     fn consume_on(&self, connection: &Connection) {
         let mut held: Vec<(u64, Id)> = Vec::new();
-        while self.go_on.load(Ordering::Acquire) {
-            let idle = match connection.receive(TURN) {
+        while self.running.load(Ordering::Acquire) {
+            let idle = match connection.receive(READ_TIMEOUT) {
                 None | Some(Incoming::Heartbeat) => true,
                 Some(Incoming::Method {
                     method, content, ..
@@ -230,11 +233,11 @@ impl Consumer {
                     let id = Id::read(&body).expect("Only this test publishes here.");
                     let redelivered = method.bit(2);
                     self.history
-                        .note(self.node, id, What::Delivered { redelivered });
+                        .record(self.node, id, EventKind::Delivered { redelivered });
                     held.push((method.number(1), id));
                     false
                 }
-                // The end, or a close.
+                // The connection was lost or closed.
                 Some(_) => break,
             };
             let done = idle || held.len() >= ACK_EVERY;
@@ -243,21 +246,21 @@ impl Consumer {
             }
         }
         for (_, id) in held {
-            self.history.note(self.node, id, What::Returned);
+            self.history.record(self.node, id, EventKind::Requeued);
         }
     }
 
-    /// Acks what is in hand, and gives some of it back.
+    /// Acks the held deliveries, except for a few that it requeues.
     fn settle(&self, connection: &Connection, held: &mut Vec<(u64, Id)>) -> bool {
         let mut last = None;
         for (tag, id) in held.drain(..) {
-            if id.number.is_multiple_of(GIVEN_BACK_ONE_IN) && rand::random_bool(0.5) {
-                self.history.note(self.node, id, What::Returned);
+            if id.number.is_multiple_of(REQUEUE_ONE_IN) && rand::random_bool(0.5) {
+                self.history.record(self.node, id, EventKind::Requeued);
                 if !connection.try_send(1, &basic_nack(tag, false, true)) {
                     return false;
                 }
             } else {
-                self.history.note(self.node, id, What::Acked);
+                self.history.record(self.node, id, EventKind::Acked);
                 last = Some(tag);
             }
         }

@@ -1,4 +1,4 @@
-//! What clients of one node are promised holds where the other end is a client of another.
+//! Features that involve several clients also work when those are connected to different nodes.
 
 use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, Value, expect_soon};
 use serde_json::json;
@@ -79,7 +79,7 @@ fn a_binary_routing_key_is_unchanged_through_every_node() {
 }
 
 #[test]
-fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
+fn the_single_active_consumer_stays_active_when_the_leader_changes() {
     let cluster = TestCluster::start();
     let publisher = cluster.channel(1);
     let spec = QueueSpec::quorum("sac").argument("x-single-active-consumer", true);
@@ -112,7 +112,7 @@ fn the_single_active_consumer_stays_the_one_when_the_leader_changes() {
 }
 
 #[test]
-fn an_alarm_of_one_node_holds_the_publishers_of_all() {
+fn an_alarm_on_one_node_blocks_the_publishers_of_all_nodes() {
     let cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let limits = format!("/api/nodes/{}/alarm-limits", name_of(1));

@@ -25,7 +25,7 @@ fn create_and_delay(cluster: &TestCluster, node: u64, text: &str) -> Channel {
 }
 
 #[test]
-fn delayed_messages_go_with_their_vhost_on_every_node() {
+fn delayed_messages_are_deleted_with_their_vhost_on_every_node() {
     let cluster = TestCluster::start();
     let _old = create_and_delay(&cluster, 1, "old");
     cluster.http(2).delete("/api/vhosts/tenant");

@@ -105,7 +105,7 @@ fn a_requeue_just_before_or_after_a_move_of_the_leader_counts_once() {
 }
 
 #[test]
-fn the_flag_of_a_delivery_before_a_crash_outlives_an_orderly_stop() {
+fn the_redelivered_flag_from_a_crash_survives_a_clean_restart() {
     let mut broker = BrokerProcess::start();
     let connect = |broker: &BrokerProcess| broker.channel();
     let holder = connect(&broker);

@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 
 use integration_tests::{Connection, QueueSpec, expect_soon, programs};
 
-fn folders(within: &Path) -> usize {
-    fs::read_dir(within).expect("The folder is there.").count()
+fn count_entries(within: &Path) -> usize {
+    fs::read_dir(within).expect("The directory exists.").count()
 }
 
 #[test]
-fn its_nodes_end_with_it_and_their_temporary_directory_goes() {
+fn killing_a_dev_cluster_stops_its_nodes_and_removes_their_directory() {
     let temporary = tempfile::tempdir().unwrap();
     let mut command = Command::new(programs::built("sluicectl"));
     command.args(["dev", "cluster", "3"]);
@@ -25,11 +25,11 @@ fn its_nodes_end_with_it_and_their_temporary_directory_goes() {
         .collect();
     let channel = Connection::open(nodes[2]).channel(1);
     channel.declare(&QueueSpec::quorum("q"));
-    assert_eq!(folders(temporary.path()), 1);
+    assert_eq!(count_entries(temporary.path()), 1);
     cluster.kill().unwrap();
     cluster.wait().unwrap();
     for node in nodes {
         expect_soon("the node ends", &true, || TcpStream::connect(node).is_err());
     }
-    expect_soon("folders", &0, || folders(temporary.path()));
+    expect_soon("directories", &0, || count_entries(temporary.path()));
 }

@@ -44,7 +44,7 @@ fn declare(cluster: &TestCluster) -> Channel {
     channel
 }
 
-/// Has the journal files of the running nodes flushed.
+/// Publishes enough to make the running nodes flush their journal files.
 fn flush(channel: &Channel) {
     publish(channel, FILLER, large(0..80));
 }
@@ -86,7 +86,7 @@ fn item(segment: &mut [u8], number: usize) -> &mut [u8] {
 }
 
 /// Gives an item or a frame a valid CRC-32C, so that only a comparison can notice its change.
-fn seal(record: &mut [u8]) {
+fn update_checksum(record: &mut [u8]) {
     let len = u32::from_le_bytes([record[4], record[5], record[6], record[7]]) as usize;
     let sum = record[4..HEADER_BYTES + len]
         .iter()
@@ -103,7 +103,7 @@ fn lose(cluster: &TestCluster, node: u64, number: usize) {
     edit(cluster, node, SEGMENT, |segment| {
         let item = item(segment, number);
         item[8..16].copy_from_slice(&2_u64.to_le_bytes());
-        seal(item);
+        update_checksum(item);
     });
 }
 
@@ -116,7 +116,7 @@ fn move_floor(cluster: &TestCluster, node: u64, number: usize) {
         let at = last_position(file, &[&[5], &old[..]].concat()) + 1;
         file[at..at + 8].copy_from_slice(&new);
         let frame = last_position(&file[..at], b"QFCK") - 12;
-        seal(&mut file[frame..]);
+        update_checksum(&mut file[frame..]);
     });
 }
 
@@ -126,7 +126,7 @@ fn incidents(cluster: &TestCluster, node: u64, kind: &str) -> u64 {
         .metric(&format!("sluicemq_incidents_total{{kind=\"{kind}\""))
 }
 
-fn lead(cluster: &TestCluster, node: u64) -> Channel {
+fn make_leader(cluster: &TestCluster, node: u64) -> Channel {
     cluster.expect_voters(names());
     cluster.move_leader(QUEUE, node, node);
     expect_soon("the leader", &node, || cluster.leader(QUEUE, node));
@@ -138,7 +138,7 @@ fn a_returning_member_is_sent_at_most_twice_what_it_missed() {
     let (mut cluster, proxies) =
         TestCluster::behind_proxies_with(&["storage.journal_file_size=8MiB", "log.level=info"]);
     declare(&cluster);
-    let channel = lead(&cluster, 1);
+    let channel = make_leader(&cluster, 1);
     // Two files are flushed, and the third is almost full.
     publish(&channel, QUEUE, large(0..225));
     cluster.expect_equal_members(names());
@@ -165,7 +165,7 @@ fn a_returning_member_is_sent_at_most_twice_what_it_missed() {
     assert_eq!(incidents(&cluster, 3, "replica-differs"), 0);
     cluster.stop_and_start(3);
     assert!(
-        lead(&cluster, 3)
+        make_leader(&cluster, 3)
             .take_all(QUEUE)
             .into_iter()
             .eq(large(0..265))
@@ -175,7 +175,7 @@ fn a_returning_member_is_sent_at_most_twice_what_it_missed() {
 #[test]
 fn a_member_catches_up_although_no_other_can_read_a_message_that_it_has() {
     let mut cluster = start(MESSAGES);
-    let channel = lead(&cluster, 1);
+    let channel = make_leader(&cluster, 1);
     cluster.terminate_nodes(&[3]);
     publish(&channel, QUEUE, large(0..80));
     flush(&channel);
@@ -202,7 +202,7 @@ fn a_member_catches_up_although_no_other_can_read_a_message_that_it_has() {
 #[test]
 fn a_member_catches_up_although_a_message_has_no_intact_copy() {
     let cluster = start(MESSAGES);
-    let consumer = lead(&cluster, 1);
+    let consumer = make_leader(&cluster, 1);
     for node in 1..=NODES {
         edit(&cluster, node, SEGMENT, |segment| {
             item(segment, 20)[HEADER_BYTES] ^= 1
@@ -229,7 +229,7 @@ fn a_member_catches_up_although_a_message_has_no_intact_copy() {
 fn a_long_gap_in_a_deep_queue_is_repaired_while_it_is_consumed() {
     const DEPTH: usize = 9_000;
     let mut cluster = start(DEPTH);
-    let channel = lead(&cluster, 1);
+    let channel = make_leader(&cluster, 1);
     cluster.terminate_nodes(&[3]);
     move_floor(&cluster, 3, 8_500);
     cluster.restart(&[3]);
@@ -240,7 +240,7 @@ fn a_long_gap_in_a_deep_queue_is_repaired_while_it_is_consumed() {
     });
     channel.close();
     cluster.expect_equal_members(names());
-    let (channel, next) = (lead(&cluster, 3), next.get());
+    let (channel, next) = (make_leader(&cluster, 3), next.get());
     channel.consume(&ConsumerSpec::of(QUEUE).no_ack());
     assert!(
         channel
@@ -270,7 +270,7 @@ fn members_that_each_differ_from_the_majority_repair_themselves() {
     cluster.terminate();
     cluster.restart(&[1, 2, 3]);
     cluster.expect_equal_members(names());
-    let channel = lead(&cluster, 2);
+    let channel = make_leader(&cluster, 2);
     for number in 10..20 {
         assert_eq!(
             channel.take(QUEUE).map(|got| got.text()),
@@ -279,7 +279,7 @@ fn members_that_each_differ_from_the_majority_repair_themselves() {
     }
     channel.close();
     assert_eq!(
-        lead(&cluster, 3).take_all(QUEUE),
+        make_leader(&cluster, 3).take_all(QUEUE),
         Vec::from_iter((20..MESSAGES).map(text))
     );
     for node in 1..=NODES {
@@ -295,8 +295,8 @@ fn members_that_each_differ_from_the_majority_repair_themselves() {
 fn a_repaired_message_keeps_its_place_although_its_source_has_flagged_it_as_redelivered() {
     let mut cluster = start(MESSAGES);
     // A new leader flags the messages that its predecessor may have delivered.
-    lead(&cluster, 2);
-    lead(&cluster, 1).expect_ready(QUEUE, MESSAGES as u64 - 10);
+    make_leader(&cluster, 2);
+    make_leader(&cluster, 1).expect_ready(QUEUE, MESSAGES as u64 - 10);
     cluster.terminate_nodes(&[3]);
     lose(&cluster, 3, 100);
     cluster.restart(&[3]);
@@ -304,7 +304,7 @@ fn a_repaired_message_keeps_its_place_although_its_source_has_flagged_it_as_rede
         incidents(&cluster, 3, "replica-repaired")
     });
     assert_eq!(
-        lead(&cluster, 3).take_all(QUEUE),
+        make_leader(&cluster, 3).take_all(QUEUE),
         Vec::from_iter((10..MESSAGES).map(text))
     );
 }
@@ -324,7 +324,7 @@ fn the_only_copy_of_a_message_is_kept_and_reported() {
     }
 
     // The others consume beyond it, and then send a snapshot without it.
-    let channel = lead(&cluster, 1);
+    let channel = make_leader(&cluster, 1);
     cluster.terminate_nodes(&[3]);
     assert_eq!(channel.take_all(QUEUE).len(), MESSAGES - 11);
     flush(&channel);
@@ -332,7 +332,7 @@ fn the_only_copy_of_a_message_is_kept_and_reported() {
     expect_soon("its messages", &Some(1), || {
         cluster.http(3).get("/api/queues/quorum/%2F/q/status")[2]["Messages"].as_u64()
     });
-    assert_eq!(lead(&cluster, 3).take_all(QUEUE), [text(100)]);
+    assert_eq!(make_leader(&cluster, 3).take_all(QUEUE), [text(100)]);
     expect_soon("no problem", &0, || problems(&cluster).len());
 }
 
@@ -374,7 +374,7 @@ fn a_dispute_is_backed_up_and_restored() {
 #[test]
 fn damage_just_after_a_snapshot_is_not_taken_for_a_torn_write() {
     let mut cluster = start(MESSAGES);
-    lead(&cluster, 1);
+    make_leader(&cluster, 1);
     cluster.lose_disk(3);
     cluster.restart(&[3]);
     cluster.expect_equal_members(names());
@@ -384,7 +384,7 @@ fn damage_just_after_a_snapshot_is_not_taken_for_a_torn_write() {
     });
     cluster.restart(&[3]);
     assert_eq!(
-        lead(&cluster, 3).take_all(QUEUE),
+        make_leader(&cluster, 3).take_all(QUEUE),
         Vec::from_iter((10..MESSAGES).map(text))
     );
     assert_eq!(incidents(&cluster, 3, "replica-differs"), 0);

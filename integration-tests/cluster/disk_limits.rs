@@ -10,7 +10,7 @@ fn message(queue: &str) -> Publication {
 }
 
 #[test]
-fn a_node_at_its_limit_holds_remote_dead_letter_sources_but_no_neutral_commit() {
+fn a_disk_limit_blocks_remote_dead_letter_sources_but_no_size_neutral_commit() {
     let cluster = TestCluster::start();
     let (home, worker) = (cluster.channel(1), cluster.channel(2));
     home.declare(&QueueSpec::durable("in"));

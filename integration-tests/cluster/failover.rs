@@ -20,7 +20,7 @@ fn rejecting(name: &str, limit: i64) -> QueueSpec {
 }
 
 /// Pauses the leader with publishes in flight, and then lets `end` kill or resume it.
-fn publish_through(end: fn(&mut TestCluster)) {
+fn publish_during_failover(end: fn(&mut TestCluster)) {
     let mut cluster = TestCluster::of_nodes(3, &["quorum.groups=1"]);
     let queues = [("plain", 1), ("confirmed", 2), ("roomy", 1), ("full", 2)];
     let channels = queues.map(|(_, node)| cluster.channel(node));
@@ -67,12 +67,12 @@ fn publish_through(end: fn(&mut TestCluster)) {
 
 #[test]
 fn a_dead_leader_causes_no_nack_loss_duplicate_or_reordering() {
-    publish_through(|cluster| cluster.kill(LEADER));
+    publish_during_failover(|cluster| cluster.kill(LEADER));
 }
 
 #[test]
-fn neither_does_a_leader_that_returns_after_an_election() {
-    publish_through(|cluster| {
+fn a_paused_leader_causes_no_nack_loss_duplicate_or_reordering() {
+    publish_during_failover(|cluster| {
         expect_soon("another leader", &true, || {
             cluster.leader("plain", 1) != LEADER
         });

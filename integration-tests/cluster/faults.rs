@@ -1,17 +1,17 @@
-//! What happens to clusters: nodes die, stand still, are cut off from each other, stop and come back,
-//! all under load. Each test is one kind of it; what must hold is in `invariants`.
+//! Fault injection under load: nodes are killed, paused, partitioned and restarted. Each scenario
+//! injects one kind of fault, and `invariants` has the checks.
 
 use std::thread::sleep;
 
 use integration_tests::request::queue_delete;
 use integration_tests::{ConsumerSpec, Publication, QueueSpec, expect_soon};
 
-use crate::clients::{LINES, line};
+use crate::clients::{LOAD_QUEUES, load_queue};
 use crate::host::Machines;
 use crate::local_cluster::{NODES, TestCluster, others};
 use crate::scenario::{FAULT, Scenario, turns};
 
-/// The same on machines that have what the scenario needs.
+/// Like `run_scenario`, on machines that support the scenario's fault.
 fn run_scenario_on(
     machines: Result<Machines, String>,
     turns_min: u64,
@@ -30,8 +30,8 @@ fn run_scenario_on(
     scenario.end();
 }
 
-/// Plays a scenario on one node after the other, at least so many times, or says that this machine
-/// cannot.
+/// Injects a fault on one node after the other, at least `turns_min` times. Skips the test if
+/// network namespaces are unavailable.
 fn run_scenario(turns_min: u64, turn: impl FnMut(&mut Scenario, u64)) {
     run_scenario_on(Ok(Machines::default()), turns_min, turn);
 }
@@ -53,7 +53,7 @@ fn a_node_comes_back_with_an_empty_disk() {
         scenario.fault(|cluster| {
             cluster.lose_disk(node);
             cluster.restart(&[node]);
-            cluster.expect_voters((0..LINES).map(line));
+            cluster.expect_voters((0..LOAD_QUEUES).map(load_queue));
         });
     });
 }
@@ -72,10 +72,10 @@ fn nodes_are_paused_in_turn() {
 #[test]
 fn each_node_is_cut_off_from_the_others() {
     run_scenario(1, |scenario, node| {
-        scenario.fault_alone(node, |cluster| {
+        scenario.isolate(node, |cluster| {
             others(node)
                 .into_iter()
-                .for_each(|other| cluster.net().part(node, other));
+                .for_each(|other| cluster.net().partition(node, other));
         });
     });
 }
@@ -83,7 +83,7 @@ fn each_node_is_cut_off_from_the_others() {
 #[test]
 fn a_node_can_send_but_not_receive() {
     run_scenario(1, |scenario, node| {
-        scenario.fault_alone(node, |cluster| {
+        scenario.isolate(node, |cluster| {
             others(node)
                 .into_iter()
                 .for_each(|other| cluster.net().cut(other, node));
@@ -92,9 +92,9 @@ fn a_node_can_send_but_not_receive() {
 }
 
 #[test]
-fn a_node_hears_everybody_and_is_not_heard() {
+fn a_node_can_receive_but_not_send() {
     run_scenario(1, |scenario, node| {
-        scenario.fault_alone(node, |cluster| {
+        scenario.isolate(node, |cluster| {
             others(node)
                 .into_iter()
                 .for_each(|other| cluster.net().cut(node, other));
@@ -103,10 +103,10 @@ fn a_node_hears_everybody_and_is_not_heard() {
 }
 
 #[test]
-fn two_nodes_see_the_third_only() {
+fn two_nodes_reach_only_the_third() {
     run_scenario(1, |scenario, node| {
         scenario.fault(|cluster| {
-            cluster.net().part(node, node % NODES + 1);
+            cluster.net().partition(node, node % NODES + 1);
             sleep(FAULT);
             cluster.net().heal();
         });
@@ -114,11 +114,11 @@ fn two_nodes_see_the_third_only() {
 }
 
 #[test]
-fn all_nodes_are_alone() {
+fn all_nodes_are_cut_off_from_each_other() {
     run_scenario(1, |scenario, _| {
-        scenario.fault_alone(1, |cluster| {
+        scenario.isolate(1, |cluster| {
             for node in 1..=NODES {
-                cluster.net().part(node, node % NODES + 1);
+                cluster.net().partition(node, node % NODES + 1);
             }
         });
     });
@@ -146,7 +146,7 @@ fn the_network_is_slow_and_loses_frames() {
     run_scenario(1, |scenario, _| {
         scenario.fault(|cluster| {
             for node in 1..=NODES {
-                cluster.net().weather(node, 50, 20);
+                cluster.net().degrade(node, 50, 20);
             }
             sleep(FAULT);
             cluster.net().heal();
@@ -189,7 +189,7 @@ fn the_disk_of_a_node_is_slow_for_a_while() {
     });
 }
 
-/// In a network of their own, where a name can be given to them.
+/// Runs in network namespaces, where one host name can resolve to all nodes.
 #[test]
 fn nodes_behind_one_name_find_each_other() {
     let Some(mut cluster) = TestCluster::behind_one_name() else {
@@ -200,7 +200,7 @@ fn nodes_behind_one_name_find_each_other() {
     channel.declare(&QueueSpec::quorum("q"));
     assert!(channel.publish_confirmed(&Publication::to_queue("q", "a")));
     cluster.kill(3);
-    // If it led, what is sent before it is missed is nacked.
+    // If node 3 was the leader, publishes may be nacked until its failure is detected.
     expect_soon("a confirm", &true, || {
         channel.publish_confirmed(&Publication::to_queue("q", "b"))
     });
@@ -209,7 +209,7 @@ fn nodes_behind_one_name_find_each_other() {
 }
 
 #[test]
-fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
+fn a_deletion_whose_reply_is_lost_spares_the_next_queue_of_that_name() {
     let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
@@ -220,7 +220,7 @@ fn a_deletion_whose_answer_is_lost_does_not_take_the_next_queue_of_that_name() {
         .into_iter()
         .for_each(|node| cluster.net().cut(node, 2));
     deleting.send(&queue_delete("q"));
-    // Until the link is given up.
+    // Wait until the link times out.
     sleep(FAULT);
     let has_arrived = cluster.http(1).status("/api/queues/%2F/q") == 404;
     if has_arrived {
@@ -246,7 +246,7 @@ fn an_ack_that_is_lost_with_a_link_is_resent_to_the_same_leader() {
     let delivery = channel.get_soon("q");
     others(follower)
         .into_iter()
-        .for_each(|node| cluster.net().part(node, follower));
+        .for_each(|node| cluster.net().partition(node, follower));
     channel.ack(&delivery);
     cluster.expect_missed(leader);
     cluster.expect_messages("q", 1, leader);
@@ -255,7 +255,7 @@ fn an_ack_that_is_lost_with_a_link_is_resent_to_the_same_leader() {
 }
 
 #[test]
-fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
+fn a_clock_that_is_set_forward_causes_no_consumer_timeout_or_queue_expiry() {
     let machines = Machines::with_clocks()
         .inspect_err(|why| integration_tests::say(&format!("SKIPPED: {why}")));
     let Some(cluster) = machines.ok().and_then(TestCluster::in_own_network) else {
@@ -277,13 +277,13 @@ fn a_clock_that_is_set_makes_no_consumer_late_and_no_queue_unused() {
 }
 
 #[test]
-fn a_message_that_is_longer_on_the_wire_than_a_heartbeat_is_confirmed() {
+fn a_message_that_takes_longer_to_send_than_a_heartbeat_is_confirmed() {
     let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
     let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum("q"));
-    (1..=NODES).for_each(|node| cluster.net().narrow(node, 100));
+    (1..=NODES).for_each(|node| cluster.net().limit_bandwidth(node, 100));
     let message = Publication::to_queue("q", vec![0; 3 << 20]);
     assert!(channel.publish_confirmed(&message), "{}", cluster.logs());
     cluster.expect_equal_members(std::iter::once("q".to_owned()));

@@ -1,4 +1,4 @@
-//! A queue with a capacity holds the publishers of every node, wherever it lives, and only them.
+//! A full queue blocks its publishers on every node, and no other publishers.
 
 use std::cell::Cell;
 
@@ -16,19 +16,19 @@ const CAPACITY: u64 = 10;
 const PUBLISHED: u64 = 60;
 
 #[test]
-fn a_queue_of_one_node_holds_publishers_of_the_others() {
-    holds_on_every_node(&TestCluster::start(), true);
+fn a_full_queue_blocks_publishers_on_every_node() {
+    expect_blocking_on_every_node(&TestCluster::start(), true);
 }
 
 #[test]
-fn a_quorum_queue_holds_publishers_of_nodes_that_are_no_members() {
-    holds_on_every_node(
+fn a_full_quorum_queue_blocks_publishers_on_nodes_without_a_replica() {
+    expect_blocking_on_every_node(
         &TestCluster::of_nodes(NODES, &["cluster.group_size=1"]),
         false,
     );
 }
 
-fn holds_on_every_node(cluster: &TestCluster, are_all_members: bool) {
+fn expect_blocking_on_every_node(cluster: &TestCluster, are_all_members: bool) {
     let home = cluster.channel(1);
     for (kind, spec) in [
         ("classic", QueueSpec::durable("classic")),
@@ -37,7 +37,8 @@ fn holds_on_every_node(cluster: &TestCluster, are_all_members: bool) {
         home.declare(&spec.argument("x-capacity-messages", CAPACITY as i32));
         for node in 1..=NODES {
             if kind == "quorum" && are_all_members {
-                // Each member holds by its own copy, which must know the end of what was there before.
+                // Each member blocks by its own replica, which must first apply the removals of the
+                // previous round.
                 cluster.expect_equal_members(std::iter::once(kind.to_owned()));
             }
             let publisher = cluster.channel(node);
@@ -45,17 +46,18 @@ fn holds_on_every_node(cluster: &TestCluster, are_all_members: bool) {
             for number in 0..PUBLISHED {
                 publisher.publish(&Publication::to_queue(kind, format!("{number}")));
             }
-            // All have been looked at when this is answered.
+            // The reply shows that the node has processed all publishes.
             publisher.sync();
-            // The message that tips it comes in; a node that has not heard yet of the last one's end counts it.
-            let is_held = || (CAPACITY..=CAPACITY + 1).contains(&home.ready(kind));
+            // The queue accepts one message beyond its capacity, or one fewer if the node still
+            // counts the last message of the previous round.
+            let is_full = || (CAPACITY..=CAPACITY + 1).contains(&home.ready(kind));
             expect_soon(
                 &format!("{kind} is full through node {node}"),
                 &true,
-                is_held,
+                is_full,
             );
             publisher.expect_no_delivery();
-            assert!(is_held(), "{kind} takes more through node {node}");
+            assert!(is_full(), "{kind} takes more through node {node}");
             let consumer = home.consume(&ConsumerSpec::of(kind).no_ack());
             let texts: Vec<String> = (0..PUBLISHED).map(|number| number.to_string()).collect();
             assert_eq!(
@@ -202,9 +204,9 @@ fn a_disk_limit_blocks_the_publishers_of_other_nodes_until_the_queue_is_drained(
     }
 }
 
-/// What a queue holds and who consumes is known where it is led, and told everywhere.
+/// The leader has the message and consumer counts, and sends them to all nodes.
 #[test]
-fn every_node_reports_the_same_of_a_queue() {
+fn every_node_reports_the_same_queue_counts() {
     let cluster = TestCluster::start();
     let channel = cluster.channel(1);
     for spec in [QueueSpec::durable("classic"), QueueSpec::quorum("quorum")] {
@@ -222,19 +224,23 @@ fn every_node_reports_the_same_of_a_queue() {
         let http = cluster.http(node);
         for queue in ["classic", "quorum"] {
             let path = format!("/api/queues/%2F/{queue}");
-            let said = || {
-                let said = http.get(&path);
+            let reported = || {
+                let reported = http.get(&path);
                 let figures = ["messages_ready", "messages_unacknowledged", "consumers"];
-                figures.map(|figure| said[figure].as_u64())
+                figures.map(|figure| reported[figure].as_u64())
             };
             let wanted = [Some(2), Some(1), Some(1)];
-            expect_soon(&format!("{queue} as node {node} tells it"), &wanted, said);
+            expect_soon(
+                &format!("{queue} as node {node} reports it"),
+                &wanted,
+                reported,
+            );
         }
     }
 }
 
 #[test]
-fn a_classic_queue_that_an_operator_declares_is_one_queue() {
+fn a_classic_queue_declared_over_http_lives_on_one_node() {
     let mut cluster = TestCluster::start();
     let path = "/api/queues/%2F/by-hand";
     cluster.http(2).put(path, &json!({"durable": true}));

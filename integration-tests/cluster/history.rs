@@ -1,5 +1,4 @@
-//! What the clients of a test saw, in the order in which they saw it. Knows messages and moments, no
-//! sockets.
+//! The events that the clients of a test observed, in order. `invariants` checks them.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -30,74 +29,75 @@ impl Id {
 
 /// What happened to a message, as its client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum What {
+pub(crate) enum EventKind {
     Published,
     Confirmed,
-    /// Nacked: it may be there or not.
-    Refused,
+    /// Nacked: the message may or may not be stored.
+    Nacked,
     Delivered {
         redelivered: bool,
     },
     Acked,
-    /// Given back, or in hand when its connection ended.
-    Returned,
+    /// Requeued, or unacknowledged when its connection closed.
+    Requeued,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Event {
     pub(crate) at: Instant,
     pub(crate) id: Id,
-    pub(crate) what: What,
+    pub(crate) kind: EventKind,
     /// The node through which the client saw it.
     pub(crate) node: u64,
 }
 
-/// Written by all clients side by side.
+/// The event log, which all clients write concurrently.
 #[derive(Clone, Default)]
-pub(crate) struct History(Arc<Mutex<Written>>);
+pub(crate) struct History(Arc<Mutex<Log>>);
 
 #[derive(Default)]
-struct Written {
+struct Log {
     events: Vec<Event>,
-    /// When the cluster was not whole.
+    /// The start and end of each injected fault.
     faults: Vec<(Instant, Option<Instant>)>,
 }
 
 impl History {
-    pub(crate) fn note(&self, node: u64, id: Id, what: What) {
-        self.note_at(Instant::now(), node, id, what);
+    pub(crate) fn record(&self, node: u64, id: Id, kind: EventKind) {
+        self.record_at(Instant::now(), node, id, kind);
     }
 
-    pub(crate) fn note_at(&self, at: Instant, node: u64, id: Id, what: What) {
-        let event = Event { at, id, what, node };
-        self.written(|written| written.events.push(event));
+    pub(crate) fn record_at(&self, at: Instant, node: u64, id: Id, kind: EventKind) {
+        let event = Event { at, id, kind, node };
+        self.with_log(|log| log.events.push(event));
     }
 
     pub(crate) fn fault_begins(&self) {
-        self.written(|written| written.faults.push((Instant::now(), None)));
+        self.with_log(|log| log.faults.push((Instant::now(), None)));
     }
 
     pub(crate) fn fault_ends(&self) {
-        self.written(|written| {
-            for fault in &mut written.faults {
+        self.with_log(|log| {
+            for fault in &mut log.faults {
                 fault.1.get_or_insert_with(Instant::now);
             }
         });
     }
 
     pub(crate) fn events(&self) -> Vec<Event> {
-        self.written(|written| written.events.clone())
+        self.with_log(|log| log.events.clone())
     }
 
-    /// Whether nothing was wrong from `rest` before a moment until `rest` after it.
-    pub(crate) fn is_calm(&self, at: Instant, rest: Duration) -> bool {
-        self.written(|written| {
-            let mut faults = written.faults.iter();
-            !faults.any(|(begin, end)| *begin < at + rest && end.is_none_or(|end| end + rest > at))
+    /// Returns whether no fault was active within `margin` of `at`.
+    pub(crate) fn is_fault_free(&self, at: Instant, margin: Duration) -> bool {
+        self.with_log(|log| {
+            let mut faults = log.faults.iter();
+            !faults
+                .any(|(begin, end)| *begin < at + margin && end.is_none_or(|end| end + margin > at))
         })
     }
 
-    fn written<T>(&self, work: impl FnOnce(&mut Written) -> T) -> T {
+    fn with_log<T>(&self, work: impl FnOnce(&mut Log) -> T) -> T {
         work(&mut self.0.lock().expect("No client panics while it writes."))
     }
 }

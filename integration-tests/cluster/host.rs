@@ -1,7 +1,6 @@
-//! What a node's machine does to it: clocks that jump, disks that are full or slow.
+//! Injects faults of a node's machine: clock jumps, full disks and slow disks.
 //!
-//! Knows libfaketime, tmpfs and strace, each of which may be missing; nothing of brokers but their
-//! processes and folders.
+//! Uses libfaketime, tmpfs and strace, each of which may be missing.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -14,12 +13,12 @@ use integration_tests::BrokerProcess;
 /// Where Debian puts the library, for each architecture.
 const LIBRARIES: &str = "/usr/lib";
 const FAKE_CLOCK: &str = "faketime/libfaketimeMT.so.1";
-/// Room for the journal of a node under the load of a scenario, and for what stays free besides.
+/// Enough for a node's journal under the load of a scenario, plus the free disk limit.
 const SMALL_DISK: &str = "size=256m";
 const BALLAST: &str = "ballast";
 const BALLAST_PIECE: usize = 64 << 10;
 
-/// How the machines of the nodes are; ordinary ones as a rule.
+/// The faults that the nodes' machines support. The default is an ordinary machine.
 #[derive(Default)]
 pub(crate) struct Machines {
     clocks: Option<Clocks>,
@@ -28,7 +27,7 @@ pub(crate) struct Machines {
 
 struct Clocks {
     library: PathBuf,
-    /// One file a node, with how far its clock is ahead.
+    /// Has one file per node, with the offset of its clock.
     dir: tempfile::TempDir,
 }
 
@@ -61,28 +60,28 @@ impl Machines {
     /// Machines whose disks can be made slow.
     pub(crate) fn with_slow_disks() -> Result<Machines, String> {
         let strace = Command::new("strace").arg("-V").output();
-        let there = strace.is_ok_and(|said| said.status.success());
-        there
+        let is_installed = strace.is_ok_and(|probe| probe.status.success());
+        is_installed
             .then(Machines::default)
             .ok_or_else(|| "slow disks need strace".to_owned())
     }
 
-    /// What runs a program on the machine of a node.
+    /// Returns the command prefix that runs a program on a node's machine.
     pub(crate) fn launcher(&self, node: u64) -> Vec<String> {
         if let Some(clocks) = &self.clocks {
             let file = clocks.file(node);
-            fs::write(&file, "+0").expect("The folder takes files.");
-            let words = [
+            fs::write(&file, "+0").expect("The directory is writable.");
+            let prefix = [
                 "env".to_owned(),
                 format!("LD_PRELOAD={}", clocks.library.display()),
                 format!("FAKETIME_TIMESTAMP_FILE={}", file.display()),
                 "FAKETIME_CACHE_DURATION=1".to_owned(),
                 "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
             ];
-            return words.into();
+            return prefix.into();
         }
         if self.small_disks {
-            // The broker's arguments begin with its folder: PROGRAM --data-dir FOLDER.
+            // The broker's command line begins with PROGRAM --data-dir DIRECTORY.
             let mount = format!("mount -t tmpfs -o {SMALL_DISK} none \"$3\" && exec \"$@\"");
             return ["unshare", "-m", "sh", "-c", &mount, "sh"]
                 .map(String::from)
@@ -95,10 +94,10 @@ impl Machines {
     pub(crate) fn set_clock(&self, node: u64, ahead_s: i64) {
         let clocks = self.clocks.as_ref().expect("The clocks can be set.");
         let text = format!("{ahead_s:+}");
-        fs::write(clocks.file(node), text).expect("The folder takes files.");
+        fs::write(clocks.file(node), text).expect("The directory is writable.");
     }
 
-    /// Fills what is left of a node's disk, until the answer is dropped.
+    /// Fills a node's disk until the returned guard is dropped.
     pub(crate) fn fill_disk(&self, node: &BrokerProcess) -> Ballast {
         assert!(self.small_disks, "an ordinary disk is not filled");
         let root = PathBuf::from(format!("/proc/{}/root", node.pid()));
@@ -112,7 +111,7 @@ impl Machines {
         Ballast(path)
     }
 
-    /// Makes each sync of a node take so much longer, until the answer is dropped.
+    /// Delays each sync of a node by `by_ms` until the returned guard is dropped.
     pub(crate) fn slow_disk(&self, node: &BrokerProcess, by_ms: u64) -> Slowed {
         let delay = Duration::from_millis(by_ms).as_micros();
         let inject = format!("inject=fdatasync,fsync:delay_exit={delay}");
@@ -132,7 +131,7 @@ impl Clocks {
     }
 }
 
-/// A file that leaves no room beside it.
+/// A file that takes up all free space on a disk.
 pub(crate) struct Ballast(PathBuf);
 
 impl Drop for Ballast {
@@ -149,7 +148,7 @@ pub(crate) struct Slowed(Child);
 impl Drop for Slowed {
     fn drop(&mut self) {
         let pid = rustix::process::Pid::from_child(&self.0);
-        // It lets go of the other process, and ends.
+        // On SIGINT, strace detaches from the broker and exits.
         let _ = rustix::process::kill_process(pid, rustix::process::Signal::INT);
         let _ = self.0.wait();
     }

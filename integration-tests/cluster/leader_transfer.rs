@@ -1,5 +1,5 @@
-//! Leaders change under load while all nodes live: what clients have in hand stays theirs, and what they
-//! have settled stays settled. So every message comes once.
+//! Leadership transfers under load, with all nodes running. Consumers keep their unacknowledged
+//! messages and no ack is lost, so every message is delivered exactly once.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -19,22 +19,26 @@ const PREFETCH: u16 = 20;
 const KEPT: usize = 7;
 /// How long a consumer waits before it acks what it has.
 const TIMEOUT: Duration = Duration::from_millis(20);
-/// What waits when the leader is asked to go: more than is consumed until it is gone.
+/// The backlog at the start of a transfer: more than is consumed before it completes.
 const BACKLOG: usize = 20_000;
-/// So many clients, that some are sure to ask at the very moment of a change.
-const COMING_AND_GOING: usize = 12;
+/// Enough clients that some send a request just as the leader changes.
+const CHURN_CLIENTS: usize = 12;
 
-/// How often each message came, and to whom.
-type Came = Arc<Mutex<HashMap<String, Vec<String>>>>;
+/// The deliveries of each message, by its body.
+type Received = Arc<Mutex<HashMap<String, Vec<String>>>>;
 
-/// Takes messages and acks them in runs, if they need it, until it is told to stop.
+/// Consumes until `running` is cleared. If `acks` is set, acks in batches.
 fn consume(
     cluster: &TestCluster,
     (node, acks): (u64, bool),
-    go_on: &Arc<AtomicBool>,
-    came: &Came,
+    running: &Arc<AtomicBool>,
+    received: &Received,
 ) -> JoinHandle<()> {
-    let (address, go_on, came) = (cluster.node(node).address(), go_on.clone(), came.clone());
+    let (address, running, received) = (
+        cluster.node(node).address(),
+        running.clone(),
+        received.clone(),
+    );
     let (ready, begun) = std::sync::mpsc::channel();
     let consumer = spawn(move || {
         let channel = Connection::open(address).channel(1);
@@ -43,13 +47,13 @@ fn consume(
         channel.consume(&if acks { consumer } else { consumer.no_ack() });
         ready.send(()).expect("The test waits.");
         let mut kept = Vec::new();
-        while go_on.load(Ordering::Acquire) || !kept.is_empty() {
+        while running.load(Ordering::Acquire) || !kept.is_empty() {
             let delivery = channel.delivery_within(TIMEOUT);
             let idle = delivery.is_none();
             if let Some(delivery) = delivery {
                 let how = format!("node {node}, redelivered {}", delivery.redelivered);
-                let mut came = came.lock().expect("No consumer panics.");
-                came.entry(delivery.text()).or_default().push(how);
+                let mut received = received.lock().expect("No consumer panics.");
+                received.entry(delivery.text()).or_default().push(how);
                 if acks {
                     kept.push(delivery);
                 }
@@ -64,19 +68,20 @@ fn consume(
 }
 
 #[test]
-fn no_message_comes_twice_when_only_its_leader_changes() {
+fn a_transfer_duplicates_no_message_with_manual_acks() {
     change_leaders(true);
 }
 
 #[test]
-fn nor_does_one_that_needs_no_ack() {
+fn a_transfer_duplicates_no_message_with_automatic_acks() {
     change_leaders(false);
 }
 
-/// Consumers begin and are cancelled as fast as they can. None may be left while their channel is open: its end would tidy up.
-fn come_and_go(address: SocketAddr, go_on: &AtomicBool) {
+/// Starts and cancels consumers as fast as possible, and checks that none is left. The channel is
+/// still open then, because closing it would remove leaked consumers.
+fn churn_consumers(address: SocketAddr, running: &AtomicBool) {
     let channel = Connection::open(address).channel(1);
-    while go_on.load(Ordering::Acquire) {
+    while running.load(Ordering::Acquire) {
         let tag = channel.consume(&ConsumerSpec::of(QUEUE));
         channel.cancel(&tag);
     }
@@ -84,28 +89,28 @@ fn come_and_go(address: SocketAddr, go_on: &AtomicBool) {
 }
 
 #[test]
-fn consumers_that_come_and_go_meanwhile_leave_nothing_behind() {
+fn consumer_churn_during_a_transfer_leaks_no_consumer() {
     let cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::quorum(QUEUE));
-    // Each change is judged by itself: the next one would tidy up, too.
+    // Check after each transfer, because the next one would also remove leaked consumers.
     for _ in 0..(4 * NODES).max(turns()) {
-        let go_on = Arc::new(AtomicBool::new(true));
-        let nodes = (1..=NODES).cycle().take(COMING_AND_GOING);
+        let running = Arc::new(AtomicBool::new(true));
+        let nodes = (1..=NODES).cycle().take(CHURN_CLIENTS);
         let clients: Vec<_> = nodes
-            .map(|node| (cluster.node(node).address(), go_on.clone()))
-            .map(|(address, go_on)| spawn(move || come_and_go(address, &go_on)))
+            .map(|node| (cluster.node(node).address(), running.clone()))
+            .map(|(address, running)| spawn(move || churn_consumers(address, &running)))
             .collect();
-        let next = ask_leader_to_go(&cluster);
+        let next = request_transfer(&cluster);
         expect_soon("the leader", &next, || cluster.leader(QUEUE, 1));
-        go_on.store(false, Ordering::Release);
+        running.store(false, Ordering::Release);
         for client in clients {
             client.join().expect("No client panics.");
         }
     }
 }
 
-/// Answers who is to lead next.
-fn ask_leader_to_go(cluster: &TestCluster) -> u64 {
+/// Requests a leadership transfer, and returns the next leader.
+fn request_transfer(cluster: &TestCluster) -> u64 {
     let next = cluster.leader(QUEUE, 1) % NODES + 1;
     cluster.move_leader(QUEUE, next, 1);
     next
@@ -117,9 +122,9 @@ fn change_leaders(acks: bool) {
     let publisher = cluster.channel(1);
     publisher.declare(&QueueSpec::quorum(QUEUE));
     publisher.confirm_select();
-    let (go_on, came) = (Arc::new(AtomicBool::new(true)), Came::default());
+    let (running, received) = (Arc::new(AtomicBool::new(true)), Received::default());
     let consumers: Vec<_> = (1..=NODES)
-        .map(|node| consume(&cluster, (node, acks), &go_on, &came))
+        .map(|node| consume(&cluster, (node, acks), &running, &received))
         .collect();
     let mut published = 0;
     for turn in 0..(2 * NODES).max(turns()) {
@@ -127,7 +132,7 @@ fn change_leaders(acks: bool) {
             publisher.publish(&Publication::to_queue(QUEUE, format!("{published}")));
             published += 1;
         }
-        let next = ask_leader_to_go(&cluster);
+        let next = request_transfer(&cluster);
         let refused = publisher.outcomes().iter().filter(|(_, ok)| !ok).count();
         assert_eq!(
             refused,
@@ -137,7 +142,7 @@ fn change_leaders(acks: bool) {
         );
         expect_soon("the leader", &next, || cluster.leader(QUEUE, 1));
     }
-    let arrived = || came.lock().expect("No consumer panics.").len();
+    let arrived = || received.lock().expect("No consumer panics.").len();
     // A busy machine may need long for the backlog, so only a lack of progress fails.
     loop {
         let before = arrived();
@@ -147,16 +152,19 @@ fn change_leaders(acks: bool) {
         let what = format!("a further message after {before} of {published}");
         expect_soon(&what, &true, || arrived() > before);
     }
-    go_on.store(false, Ordering::Release);
+    running.store(false, Ordering::Release);
     for consumer in consumers {
         consumer.join().expect("No consumer panics.");
     }
     publisher.expect_ready(QUEUE, 0);
-    let came = came.lock().expect("No consumer panics.");
-    let twice: Vec<_> = came.iter().filter(|(_, times)| times.len() > 1).collect();
+    let received = received.lock().expect("No consumer panics.");
+    let twice: Vec<_> = received
+        .iter()
+        .filter(|(_, times)| times.len() > 1)
+        .collect();
     assert!(
         twice.is_empty(),
-        "{} of {published} messages came again: {:?}\n{}",
+        "{} of {published} messages were redelivered: {:?}\n{}",
         twice.len(),
         &twice[..twice.len().min(5)],
         cluster.logs()

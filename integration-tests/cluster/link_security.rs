@@ -1,4 +1,4 @@
-//! Who gets a word in on the links between nodes: those with the secret, through TLS where it is wanted.
+//! Links between nodes accept only peers with the cluster secret, over TLS if it is enabled.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -16,9 +16,9 @@ struct Certificates(tempfile::TempDir);
 
 impl Certificates {
     fn make() -> Certificates {
-        let dir = tempfile::tempdir().expect("The temporary folder must take a folder.");
+        let dir = tempfile::tempdir().expect("A temporary directory.");
         let key = || KeyPair::generate().expect("A key can be made.");
-        let mut params = CertificateParams::new(Vec::new()).expect("No names are no fault.");
+        let mut params = CertificateParams::new(Vec::new()).expect("A CA needs no names.");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let authority = CertifiedIssuer::self_signed(params, key()).expect("It signs itself.");
         let own_key = key();
@@ -34,7 +34,7 @@ impl Certificates {
             .expect("The authority signs.");
         let write = |name: &str, pem: String| {
             let written = std::fs::write(dir.path().join(name), pem);
-            written.expect("The folder takes files.");
+            written.expect("The directory is writable.");
         };
         write("authority.pem", authority.pem());
         write("certificate.pem", own.pem());
@@ -68,14 +68,14 @@ fn nodes_use_tls_and_refuse_other_peers() {
         assert!(channel.publish_confirmed(&Publication::to_queue("q", text)));
     }
     cluster.channel(3).expect_ready("q", 3);
-    // The listener answers nothing to whoever speaks in the clear.
+    // The listener sends nothing to a peer without TLS.
     let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
-    let patience = std::time::Duration::from_millis(500);
-    stream.set_read_timeout(Some(patience)).expect("A socket.");
+    let timeout = std::time::Duration::from_millis(500);
+    stream.set_read_timeout(Some(timeout)).expect("A socket.");
     let mut hello = [0; 4];
     assert!(
         stream.read_exact(&mut hello).is_err(),
-        "it greeted in the clear: {hello:?}"
+        "the node sent its greeting without TLS: {hello:?}"
     );
 }
 
@@ -94,13 +94,15 @@ fn a_node_with_another_secret_is_refused() {
     answer.extend_from_slice(&[7; 64]);
     stream.write_all(&answer).expect("It reads.");
     let mut end = Vec::new();
-    stream.read_to_end(&mut end).expect("It hangs up.");
-    assert_eq!(end, b"", "it proves nothing to a stranger");
+    stream
+        .read_to_end(&mut end)
+        .expect("The node closes the link.");
+    assert_eq!(end, b"", "an unauthenticated peer gets no proof");
     let shown = || {
         let log = cluster.node(1).stderr_tail();
         log.contains("cluster.secret must be the same on every node")
     };
-    expect_soon("it is told why", &true, shown);
+    expect_soon("the reason is logged", &true, shown);
 }
 
 /// Starts three nodes with the quorum queue `q`.

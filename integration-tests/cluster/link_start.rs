@@ -1,4 +1,4 @@
-//! Links do not start in a restored copy, and stay away from a node that is not ready.
+//! Shovels and federation links do not start in a restored copy, or on a node that is not ready.
 
 use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, QueueSpec, expect_soon};

@@ -1,4 +1,4 @@
-//! Brokers on this machine that form a cluster; three of them, as a rule.
+//! A cluster of broker processes on this machine, with three nodes by default.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -15,11 +15,11 @@ use crate::host::Machines;
 use crate::net::{ALL_NODES, Net};
 
 pub(crate) const NODES: u64 = 3;
-/// How long members may differ once nothing happens any more.
+/// How long the replicas of an idle queue may take to converge.
 const EQUAL_WITHIN: std::time::Duration = std::time::Duration::from_secs(30);
 const SECRET: &str = "what the nodes of the test know";
 
-/// Journals whose files are flushed all the time.
+/// Settings for a journal so small that its files are flushed constantly.
 pub(crate) const SMALL: [&str; 2] = ["storage.journal_file_size=1MiB", "storage.journal_cap=4MiB"];
 /// Ends the epoch of a silent node as early as a cluster allows.
 pub(crate) const SHORT_NODE_TIMEOUT: &str = "cluster.node_timeout=3s";
@@ -28,7 +28,7 @@ pub(crate) struct TestCluster {
     /// In the order of their numbers, from 1.
     nodes: Vec<BrokerProcess>,
     addresses: Vec<SocketAddr>,
-    /// Goes after the nodes.
+    /// Declared after `nodes`, so that it is dropped after them.
     net: Option<Net>,
     pub(crate) machines: Machines,
 }
@@ -38,7 +38,7 @@ const CLUSTER_PORT: u16 = 25672;
 const AMQP_PORT: u16 = 5672;
 
 impl TestCluster {
-    /// Starts the nodes side by side: none is ready before a majority is there.
+    /// Starts three nodes concurrently, because none is ready without a majority.
     pub(crate) fn start() -> TestCluster {
         TestCluster::of_nodes(NODES, &[])
     }
@@ -46,7 +46,7 @@ impl TestCluster {
     /// Starts another number of nodes, with further settings.
     pub(crate) fn of_nodes(nodes: u64, settings: &[&str]) -> TestCluster {
         let addresses = free_addresses(nodes);
-        let members = named_one_by_one(&addresses);
+        let members = member_list(&addresses);
         TestCluster::of(addresses, &members, None, Machines::default(), settings)
     }
 
@@ -75,13 +75,13 @@ impl TestCluster {
     pub(crate) fn behind_proxies_with(settings: &[&str]) -> (TestCluster, Vec<DelayProxy>) {
         let addresses = free_addresses(NODES);
         let proxies = Vec::from_iter(addresses.iter().copied().map(DelayProxy::start));
-        let members = named_one_by_one(&Vec::from_iter(proxies.iter().map(|own| own.address)));
+        let members = member_list(&Vec::from_iter(proxies.iter().map(|own| own.address)));
         let cluster = TestCluster::of(addresses, &members, None, Machines::default(), settings);
         (cluster, proxies)
     }
 
-    /// Starts the nodes in namespaces of their own, where they can be cut off from each other. Says
-    /// so where that cannot be had.
+    /// Starts the nodes in network namespaces, where they can be partitioned. Reports a skipped
+    /// test and returns `None` if namespaces are unavailable.
     pub(crate) fn in_own_network(machines: Machines) -> Option<TestCluster> {
         TestCluster::in_own_network_with(machines, &SMALL)
     }
@@ -92,7 +92,7 @@ impl TestCluster {
         settings: &[&str],
     ) -> Option<TestCluster> {
         let net = own_network()?;
-        let members = named_one_by_one(&addresses_in_own_network());
+        let members = member_list(&addresses_in_own_network());
         Some(TestCluster::of(
             addresses_in_own_network(),
             &members,
@@ -102,8 +102,8 @@ impl TestCluster {
         ))
     }
 
-    /// As `in_own_network`, with nodes that know of each other no more than a name that has all their
-    /// addresses.
+    /// As `in_own_network`, with nodes that discover each other through one host name that resolves
+    /// to all their addresses.
     pub(crate) fn behind_one_name() -> Option<TestCluster> {
         let net = own_network()?;
         let members = format!("1-{NODES}@{ALL_NODES}:{CLUSTER_PORT}");
@@ -124,12 +124,12 @@ impl TestCluster {
         machines: Machines,
         settings: &[&str],
     ) -> TestCluster {
-        let (apart, machines_of_all) = (net.is_some(), &machines);
+        let (has_namespaces, machines_of_all) = (net.is_some(), &machines);
         let nodes = thread::scope(|scope| {
             let starting: Vec<_> = (1..)
                 .zip(&addresses)
                 .map(|(number, address)| {
-                    let machine = apart.then(|| machines_of_all.launcher(number));
+                    let machine = has_namespaces.then(|| machines_of_all.launcher(number));
                     scope.spawn(move || start_node(number, *address, members, machine, settings))
                 })
                 .collect();
@@ -158,8 +158,8 @@ impl TestCluster {
             format!("listeners.cluster={}", cluster.address(1)),
         ]);
         first.expect_unready_start(None, &[], "run `sluicemq convert-to-cluster`");
-        for words in ["is now node 1", "already belongs to a cluster"] {
-            assert!(first.run_task("convert-to-cluster").contains(words));
+        for expected in ["is now node 1", "already belongs to a cluster"] {
+            assert!(first.run_task("convert-to-cluster").contains(expected));
         }
         first.restart();
         cluster.nodes.push(first);
@@ -178,14 +178,14 @@ impl TestCluster {
         number
     }
 
-    /// Starts nodes side by side, each of which knows itself and the one before it.
+    /// Starts nodes concurrently, each configured with only itself and its predecessor.
     pub(crate) fn in_a_chain() -> TestCluster {
         let mut cluster = TestCluster::of_nodes(0, &[]);
         cluster.start_more_at_once(NODES, |number| number.max(2) - 1..=number);
         cluster
     }
 
-    /// Starts so many further nodes side by side, and tells each of those that `known` names for it.
+    /// Starts `count` more nodes concurrently. `known` returns the `cluster.nodes` of each.
     pub(crate) fn start_more_at_once(
         &mut self,
         count: u64,
@@ -206,7 +206,7 @@ impl TestCluster {
         });
     }
 
-    /// As `cluster.nodes` names them.
+    /// Formats these nodes as a value of `cluster.nodes`.
     fn members(&self, numbers: impl Iterator<Item = u64>) -> String {
         let members = numbers.map(|number| format!("{number}@{}", self.address(number)));
         members.collect::<Vec<_>>().join(",")
@@ -217,12 +217,12 @@ impl TestCluster {
         self.addresses[number as usize - 1]
     }
 
-    /// Starts a node that has ended, this once with further options.
+    /// Restarts a stopped node, with extra options for this start only.
     pub(crate) fn restart_with(&mut self, number: u64, options: &[&str]) {
         self.nodes[number as usize - 1].restart_once_with(options);
     }
 
-    /// Starts nodes that have ended side by side, this once with further options.
+    /// Restarts stopped nodes concurrently, with extra options for this start only.
     pub(crate) fn restart_all_with(&mut self, numbers: &[u64], options: &[&str]) {
         thread::scope(|scope| {
             for (number, node) in (1..).zip(&mut self.nodes) {
@@ -233,8 +233,8 @@ impl TestCluster {
         });
     }
 
-    /// Starts all nodes, which have ended, where nobody has reached them before.
-    pub(crate) fn restart_elsewhere(&mut self) {
+    /// Restarts all nodes, which must be stopped, at new cluster addresses.
+    pub(crate) fn restart_at_new_addresses(&mut self) {
         self.addresses = free_addresses(self.nodes.len() as u64);
         let members = self.members(1..=self.nodes.len() as u64);
         let members = &format!("cluster.nodes={members}");
@@ -261,7 +261,7 @@ impl TestCluster {
         &self.nodes[number as usize - 1]
     }
 
-    /// The network between the nodes, which they must have.
+    /// Returns the nodes' network. Panics unless they run in network namespaces.
     pub(crate) fn net(&self) -> &Net {
         self.net
             .as_ref()
@@ -285,7 +285,7 @@ impl TestCluster {
         self.restart_all_with(numbers, &[]);
     }
 
-    /// Starts a node that cannot get ready without the others, and those only after something else was done.
+    /// Restarts `ahead`, which cannot become ready alone, runs `meanwhile`, and restarts `rest`.
     pub(crate) fn restart_ahead(&mut self, ahead: u64, meanwhile: impl FnOnce(), rest: &[u64]) {
         let (first, later): (Vec<_>, Vec<_>) = (1..)
             .zip(&mut self.nodes)
@@ -302,12 +302,12 @@ impl TestCluster {
         });
     }
 
-    /// Ends all nodes in order, side by side.
+    /// Stops all nodes gracefully and concurrently.
     pub(crate) fn terminate(&mut self) {
         self.terminate_nodes(&Vec::from_iter(1..=self.nodes.len() as u64));
     }
 
-    /// Ends these nodes in order, side by side.
+    /// Stops these nodes gracefully and concurrently.
     pub(crate) fn terminate_nodes(&mut self, numbers: &[u64]) {
         numbers
             .iter()
@@ -323,18 +323,18 @@ impl TestCluster {
         }
     }
 
-    /// Kills a node and takes everything from its disk.
+    /// Kills a node and empties its data directory.
     pub(crate) fn lose_disk(&mut self, number: u64) {
         self.kill(number);
         self.empty_disk(number);
     }
 
-    /// Takes everything from the disk of a node that has ended.
+    /// Empties the data directory of a stopped node.
     pub(crate) fn empty_disk(&mut self, number: u64) {
         self.nodes[number as usize - 1].empty_disk();
     }
 
-    /// Waits until every member of these queues is there and has a vote.
+    /// Waits until every member of these queues is running and is a voter.
     #[track_caller]
     pub(crate) fn expect_voters(&self, queues: impl Iterator<Item = String>) {
         self.expect_of_members(queues, "that vote", &NODES, |members| {
@@ -345,7 +345,7 @@ impl TestCluster {
         });
     }
 
-    /// Waits until every member of these queues follows a leader, or is the one.
+    /// Waits until each of these queues has one leader and two followers.
     #[track_caller]
     pub(crate) fn expect_led(&self, queues: impl Iterator<Item = String>) {
         let wanted = (1, NODES - 1);
@@ -358,7 +358,7 @@ impl TestCluster {
         });
     }
 
-    /// Waits until the members of each queue, as they say themselves, come to this.
+    /// Waits until `count` returns `wanted` for the member statuses of each queue.
     #[track_caller]
     fn expect_of_members<T: PartialEq + std::fmt::Debug>(
         &self,
@@ -370,23 +370,23 @@ impl TestCluster {
         let http = self.http(1);
         for queue in queues {
             let path = format!("/api/queues/quorum/%2F/{queue}/status");
-            let look = || {
-                let said = http.get(&path);
-                count(said.as_array().map_or(&[], Vec::as_slice))
+            let poll = || {
+                let response = http.get(&path);
+                count(response.as_array().map_or(&[], Vec::as_slice))
             };
-            expect_soon(&format!("members of {queue} {what}"), wanted, look);
+            expect_soon(&format!("members of {queue} {what}"), wanted, poll);
         }
     }
 
-    /// Waits until all members of each queue say the same of it.
+    /// Waits until all members of each queue report the same applied index and message count.
     #[track_caller]
     pub(crate) fn expect_equal_members(&self, queues: impl Iterator<Item = String>) {
         let http = self.http(1);
         for queue in queues {
             let path = format!("/api/queues/quorum/%2F/{queue}/status");
             let equal = || {
-                let said = http.get(&path);
-                let members = said.as_array().cloned().unwrap_or_default();
+                let response = http.get(&path);
+                let members = response.as_array().cloned().unwrap_or_default();
                 let copies: Vec<_> = members
                     .iter()
                     .map(|member| (&member["Last Applied"], &member["Messages"]))
@@ -396,33 +396,33 @@ impl TestCluster {
                 let same = copies
                     .iter()
                     .all(|copy| Some(*copy) == first && copy.0.is_some());
-                (copies.len() == NODES as usize && same, said.to_string())
+                (copies.len() == NODES as usize && same, response.to_string())
             };
             let what = format!("the members of {queue} differ");
             poll_for(EQUAL_WITHIN, &what, equal, |(same, _)| *same);
         }
     }
 
-    /// Ends one node in order and starts it again.
+    /// Stops one node gracefully and restarts it.
     pub(crate) fn stop_and_start(&mut self, number: u64) {
         self.terminate_nodes(&[number]);
         self.restart_with(number, &[]);
     }
 
-    /// Which node leads the queue, as this node sees it, once somebody does.
+    /// Waits until `seen_from` knows a leader of the queue, and returns that leader.
     pub(crate) fn leader(&self, queue: &str, seen_from: u64) -> u64 {
         let http = self.http(seen_from);
         let path = format!("/api/queues/%2F/{queue}");
-        let look = || http.get(&path)["leader"].as_str().and_then(number_of);
-        expect_soon("somebody leads", &true, || look().is_some());
-        look().expect("It was there a moment ago.")
+        let poll = || http.get(&path)["leader"].as_str().and_then(number_of);
+        expect_soon("the queue has a leader", &true, || poll().is_some());
+        poll().expect("It was there a moment ago.")
     }
 
     /// Waits until this node has noticed that another one is gone.
     #[track_caller]
     pub(crate) fn expect_missed(&self, seen_from: u64) {
         let path = "/api/health/checks/reached-target-cluster-size";
-        expect_soon("a node is missed", &503, || {
+        expect_soon("a node is reported as down", &503, || {
             self.http(seen_from).status(path)
         });
     }
@@ -446,18 +446,19 @@ impl TestCluster {
         });
     }
 
-    /// Where the messages of all queues are, for a failure: it tells those that are lost from those that are stuck.
-    pub(crate) fn queues_now(&self) -> String {
+    /// Returns the counts of all queues, so that a failure shows whether messages are lost or
+    /// stuck.
+    pub(crate) fn queue_report(&self) -> String {
         let columns = "name,leader,messages_ready,messages_unacknowledged,consumers";
         let path = format!("/api/queues?columns={columns}");
-        // The failure that is being told may be that of a node: another one is asked then.
+        // The test may be failing because a node is down, so try each in turn.
         let ask = |node| catch_unwind(AssertUnwindSafe(|| self.http(node).get(&path))).ok();
         let queues = (1..=NODES).find_map(ask).unwrap_or_default();
         let queues = queues.as_array().into_iter().flatten();
         queues.map(|queue| format!("{queue}\n")).collect()
     }
 
-    /// Asks a node that another lead the queue from now on.
+    /// Asks the node `asked_at` to transfer the queue's leadership to the node `to`.
     pub(crate) fn move_leader(&self, queue: &str, to: u64, asked_at: u64) {
         let path = format!("/api/queues/quorum/%2F/{queue}/leader");
         // A node in a network of its own has another host in its name.
@@ -470,10 +471,10 @@ impl TestCluster {
         self.http(asked_at).post(&path, &next);
     }
 
-    /// The ends of the nodes' logs, for a failure.
+    /// Returns the tail of each node's log, for a failure message.
     pub(crate) fn logs(&self) -> String {
-        let words = (1..).zip(&self.nodes);
-        words
+        let nodes = (1..).zip(&self.nodes);
+        nodes
             .map(|(number, node)| format!("node {number}:\n{}\n", node.stderr_tail()))
             .collect()
     }
@@ -538,13 +539,13 @@ fn start_node(
     BrokerProcess::start_in(&settings, &environment)
 }
 
-fn named_one_by_one(addresses: &[SocketAddr]) -> String {
+fn member_list(addresses: &[SocketAddr]) -> String {
     let members = (1..).zip(addresses);
     let members = members.map(|(node, at)| format!("{node}@{at}"));
     members.collect::<Vec<_>>().join(",")
 }
 
-/// Says so where it cannot be had.
+/// Builds the network, or reports a skipped test if that is not possible.
 fn own_network() -> Option<Net> {
     let net = Net::build(NODES);
     net.inspect_err(|why| {

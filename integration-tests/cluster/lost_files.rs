@@ -223,7 +223,7 @@ fn a_member_recovers_from_the_deletion_of_each_kind_of_file() {
 }
 
 #[test]
-fn other_damage_on_every_member_loses_nothing() {
+fn different_damage_on_each_member_loses_nothing() {
     for (damage, is_killed) in [
         ([(10, FlippedBit), (11, FlippedBit), (12, FlippedBit)], true),
         ([(70, FlippedBit), (71, FlippedBit), (72, FlippedBit)], true),
@@ -269,14 +269,14 @@ fn members_wait_until_the_loss_of_the_last_copy_is_accepted() {
         for node in ALL {
             inflict(&cluster, (node, Message(lost), FlippedBit));
         }
-        let said = std::sync::Barrier::new(ALL.len());
+        let all_logged = std::sync::Barrier::new(ALL.len());
         std::thread::scope(|scope| {
             for node in ALL.map(|node| cluster.node(node)) {
-                let said = &said;
+                let all_logged = &all_logged;
                 scope.spawn(move || {
                     let log =
                         node.start_until_logged_then(None, &[], "sluicemq accept-loss", || {
-                            said.wait();
+                            all_logged.wait();
                         });
                     assert!(!log.contains("\nready "), "{log}");
                 });

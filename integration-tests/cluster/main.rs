@@ -1,5 +1,5 @@
-//! Three real processes as a cluster: clients on any node, the death of nodes, the loss of a
-//! majority, and a restart of all; in `faults` what happens to it under load.
+//! Tests of clusters of real broker processes. This file covers clients on any node, node failures,
+//! the loss of a majority and full restarts. `faults` injects failures under load.
 
 mod accounting;
 mod audit;
@@ -101,7 +101,7 @@ fn declare_all(channel: &Channel) {
     }
 }
 
-/// Publishes and waits for the outcome; answers what was confirmed.
+/// Publishes `count` messages across the queues, and returns the confirmed bodies.
 fn publish_all(channel: &Channel, prefix: &str, count: usize) -> Vec<String> {
     let queues = queues();
     let texts = (0..count).map(|number| format!("{prefix}{number}"));
@@ -114,7 +114,7 @@ fn publish_all(channel: &Channel, prefix: &str, count: usize) -> Vec<String> {
         .collect()
 }
 
-/// Takes messages until all of these have come.
+/// Acks deliveries until all of `wanted` have arrived, and returns every delivered body.
 #[track_caller]
 fn expect_all(
     cluster: &TestCluster,
@@ -126,7 +126,7 @@ fn expect_all(
     while !wanted.is_empty() {
         assert!(
             Instant::now() < end,
-            "{} confirmed messages do not come: {:?}\n{}",
+            "{} confirmed messages were not delivered: {:?}\n{}",
             wanted.len(),
             wanted.iter().take(5).collect::<Vec<_>>(),
             cluster.logs()
@@ -147,7 +147,7 @@ fn consume_all(channel: &Channel) {
     }
 }
 
-/// All nodes say the same of each queue.
+/// Waits until every node reports `wanted` ready messages in total.
 fn expect_equal_counts(cluster: &TestCluster, wanted: u64) {
     for node in 1..=NODES {
         let channel = cluster.channel(node);
@@ -181,8 +181,8 @@ fn clients_of_every_node_use_the_same_queues() {
     let consumer = cluster.channel(3);
     consume_all(&consumer);
     let taken = expect_all(&cluster, &consumer, wanted);
-    assert_eq!(taken.len(), 120, "none comes twice");
-    // What one publisher sent to one queue comes in its order.
+    assert_eq!(taken.len(), 120, "no duplicates");
+    // Messages from one publisher to one queue are delivered in order.
     for queue in 0..QUEUES {
         for node in 1..=NODES {
             let prefix = format!("from {node}: ");
@@ -198,7 +198,7 @@ fn clients_of_every_node_use_the_same_queues() {
 }
 
 #[test]
-fn a_classic_queue_is_served_through_every_node_and_is_away_with_its_own() {
+fn a_classic_queue_is_served_through_every_node_until_its_own_node_dies() {
     let mut cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::durable("classic"));
     cluster
@@ -230,7 +230,7 @@ fn a_classic_queue_is_served_through_every_node_and_is_away_with_its_own() {
 }
 
 #[test]
-fn what_was_confirmed_outlives_the_leader_and_consumers_go_on() {
+fn confirmed_messages_and_consumers_survive_the_death_of_the_leader() {
     let mut cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     let victim = cluster.leader("cluster.0", 1);
@@ -241,7 +241,7 @@ fn what_was_confirmed_outlives_the_leader_and_consumers_go_on() {
     let consumer = cluster.channel(other);
     consume_all(&consumer);
     cluster.kill(victim);
-    // The connections live on; what the dead leader had in hand is refused or confirmed.
+    // The connections stay open. Publishes in flight to the dead leader are acked or nacked.
     wanted.extend(publish_all(&publisher, "after ", 80));
     let after = wanted.iter().filter(|text| text.starts_with("after"));
     assert!(after.count() > 40, "the others take over");
@@ -251,7 +251,7 @@ fn what_was_confirmed_outlives_the_leader_and_consumers_go_on() {
 }
 
 #[test]
-fn a_minority_confirms_nothing_reports_why_and_goes_on_with_the_majority() {
+fn a_minority_confirms_nothing_reports_why_and_resumes_with_a_majority() {
     let mut cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     cluster.channel(1).declare(&QueueSpec::durable("on one"));
@@ -266,8 +266,8 @@ fn a_minority_confirms_nothing_reports_why_and_goes_on_with_the_majority() {
         why("cluster.0")
     });
     expect_soon("the verdict", &"node_down".to_owned(), || why("on%20one"));
-    let said = http.get("/api/queues/%2F/cluster.0/why");
-    let text = said["text"].as_str().unwrap_or_default();
+    let response = http.get("/api/queues/%2F/cluster.0/why");
+    let text = response["text"].as_str().unwrap_or_default();
     assert!(text.contains("1 of 3 members"), "{text}");
     let publisher = cluster.channel(2);
     publisher.confirm_select();
@@ -279,7 +279,7 @@ fn a_minority_confirms_nothing_reports_why_and_goes_on_with_the_majority() {
         1,
         "the publish has its outcome: {outcomes:?}"
     );
-    // A nack would be an honest outcome as well; what was confirmed is there.
+    // A nack is valid too, but a confirmed message must be stored.
     let confirmed = outcomes.iter().filter(|(_, confirmed)| *confirmed).count();
     expect_soon("the message", &true, || {
         cluster.channel(1).ready("cluster.0") >= confirmed as u64
@@ -287,14 +287,14 @@ fn a_minority_confirms_nothing_reports_why_and_goes_on_with_the_majority() {
 }
 
 #[test]
-fn a_node_may_go_as_soon_as_all_are_ready_for_the_first_time() {
+fn a_new_cluster_tolerates_a_node_failure_as_soon_as_it_is_ready() {
     let mut cluster = TestCluster::start();
     cluster.kill(1);
     declare_all(&cluster.channel(2));
 }
 
 #[test]
-fn all_nodes_stop_and_come_back_with_everything() {
+fn a_restart_of_all_nodes_keeps_all_messages() {
     let mut cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     let publisher = cluster.channel(2);
@@ -313,9 +313,9 @@ fn all_nodes_come_back_at_other_addresses_and_find_each_other() {
     publisher.confirm_select();
     assert_eq!(publish_all(&publisher, "kept ", 80).len(), 80);
     cluster.terminate();
-    cluster.restart_elsewhere();
+    cluster.restart_at_new_addresses();
     expect_equal_counts(&cluster, 80);
-    // What they say of themselves is written down: one may move alone as well.
+    // The nodes' new addresses are stored, so that a single node can move too.
     let http = cluster.http(2);
     let listed = || {
         let nodes = http.get("/api/cluster/nodes");

@@ -1,4 +1,4 @@
-//! A node that is taken out of service before its machine is looked after, and put back.
+//! Maintenance mode: draining a node and reviving it.
 
 use std::net::TcpStream;
 
@@ -9,12 +9,12 @@ use crate::local_cluster::{TestCluster, name_of};
 use crate::{declare_all, publish_all, queues};
 
 #[test]
-fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived() {
+fn a_drained_node_closes_its_connections_and_leads_nothing_until_it_is_revived() {
     let cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     let publisher = cluster.channel(2);
     publisher.confirm_select();
-    let guest = cluster.channel(1);
+    let client = cluster.channel(1);
     let http = cluster.http(1);
     let own = format!("/api/nodes/{}", name_of(1));
     let act = |action: &str| {
@@ -22,11 +22,11 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
         http.post(&actions, &json!({"action": action}));
     };
     act("drain");
-    let close = guest.connection().expect_close(0);
+    let close = client.connection().expect_close(0);
     let reason = "CONNECTION_FORCED - Node was put into maintenance mode";
     assert_eq!((close.code, close.text.as_str()), (320, reason));
-    let lets_in = || TcpStream::connect(cluster.node(1).address()).is_ok();
-    expect_soon("whether it lets clients in", &false, lets_in);
+    let is_listening = || TcpStream::connect(cluster.node(1).address()).is_ok();
+    expect_soon("whether it accepts connections", &false, is_listening);
     let led = || {
         queues()
             .iter()
@@ -39,7 +39,7 @@ fn a_drained_node_sends_its_clients_away_and_leads_nothing_until_it_is_revived()
     assert_eq!(http.status(service), 503);
     assert_eq!(publish_all(&publisher, "meanwhile ", 80).len(), 80);
     act("revive");
-    expect_soon("whether it lets clients in", &true, lets_in);
+    expect_soon("whether it accepts connections", &true, is_listening);
     assert_eq!(http.status(service), 200);
     let back = cluster.channel(1);
     back.expect_ready("cluster.0", 10);

@@ -1,4 +1,4 @@
-//! Nodes come to a cluster, leave it for good, and go on without the others.
+//! Nodes join a cluster, are removed from it, or are forced to continue without the others.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ fn nodes(cluster: &TestCluster, seen_from: u64) -> BTreeSet<u64> {
 /// The members of a queue that have a vote.
 fn voters(cluster: &TestCluster, seen_from: u64, queue: &str) -> BTreeSet<u64> {
     let path = format!("/api/queues/quorum/%2F/{queue}/status");
-    let said = cluster.http(seen_from).get(&path);
-    let members = said.as_array().cloned().unwrap_or_default();
+    let response = cluster.http(seen_from).get(&path);
+    let members = response.as_array().cloned().unwrap_or_default();
     let voting = members
         .iter()
         .filter(|member| member["Membership"] == "voter" && member["Term"].is_u64());
@@ -61,7 +61,7 @@ fn a_cluster_of_one_grows_to_three_that_outlive_the_first() {
     publisher.confirm_select();
     let mut wanted: BTreeSet<String> = publish_all(&publisher, "alone ", 80).into_iter().collect();
     assert_eq!(cluster.start_one_more(&[1], &[]), 2);
-    // One that is in is enough to know.
+    // A new node needs the address of only one member.
     assert_eq!(cluster.start_one_more(&[2], &[]), 3);
     let three = BTreeSet::from([1, 2, 3]);
     for node in 1..=3 {
@@ -76,10 +76,11 @@ fn a_cluster_of_one_grows_to_three_that_outlive_the_first() {
     let consumer = cluster.channel(2);
     consume_all(&consumer);
     let taken = expect_all(&cluster, &consumer, wanted);
-    assert_eq!(taken.len(), 160, "none comes twice");
+    assert_eq!(taken.len(), 160, "no duplicates");
 }
 
-/// The first node's configuration knows of no other, and its log says so again after each start.
+/// The first node's configuration lists no other node, nor does the start of its log, which is
+/// replayed after each restart.
 #[test]
 fn a_cluster_that_grew_from_one_starts_again_when_all_have_stopped() {
     let mut cluster = TestCluster::of_nodes(1, &[]);
@@ -97,7 +98,7 @@ fn a_cluster_that_grew_from_one_starts_again_when_all_have_stopped() {
     let consumer = cluster.channel(1);
     consume_all(&consumer);
     let taken = expect_all(&cluster, &consumer, wanted);
-    assert_eq!(taken.len(), 80, "none comes twice");
+    assert_eq!(taken.len(), 80, "no duplicates");
 }
 
 #[test]
@@ -119,14 +120,14 @@ fn a_node_that_is_gone_is_forgotten_and_another_takes_its_place() {
     );
     cluster.kill(3);
     let forgotten = || http.send("DELETE", third, None).status;
-    expect_soon("it is noticed that it is down", &204, forgotten);
+    expect_soon("the dead node can be removed", &204, forgotten);
     assert_eq!(http.send("DELETE", third, None).status, 404);
     expect_soon("the nodes", &BTreeSet::from([1, 2]), || nodes(&cluster, 2));
     expect_voters_everywhere(&cluster, 2, &[1, 2]);
     let close = cluster
         .channel(2)
         .refused(&queue_declare(&QueueSpec::passive("on three")));
-    assert_eq!(close.code, 404, "what lived on it alone is gone: {close:?}");
+    assert_eq!(close.code, 404, "its classic queue is deleted: {close:?}");
     assert!(close.text.starts_with("NOT_FOUND - no queue"), "{close:?}");
     assert_eq!(cluster.start_one_more(&[1], &[]), 4);
     expect_voters_everywhere(&cluster, 4, &[1, 2, 4]);
@@ -134,7 +135,7 @@ fn a_node_that_is_gone_is_forgotten_and_another_takes_its_place() {
     let consumer = cluster.channel(4);
     consume_all(&consumer);
     let taken = expect_all(&cluster, &consumer, wanted);
-    assert_eq!(taken.len(), 80, "none comes twice");
+    assert_eq!(taken.len(), 80, "no duplicates");
 }
 
 #[test]
@@ -144,7 +145,7 @@ fn a_forgotten_node_rejoins_when_an_operator_admits_it() {
     cluster.lose_disk(3);
     let http = cluster.http(1);
     let forgotten = || http.send("DELETE", "/api/cluster/nodes/3", None).status;
-    expect_soon("it is noticed that it is down", &204, forgotten);
+    expect_soon("the dead node can be removed", &204, forgotten);
     expect_voters_everywhere(&cluster, 1, &[1, 2]);
     let malformed = http.send(
         "PUT",
@@ -181,7 +182,7 @@ fn the_last_node_can_be_forced_to_form_a_new_cluster_that_others_join() {
     publisher.confirm_select();
     wanted.extend(publish_all(&publisher, "alone ", 80));
     assert_eq!(wanted.len(), 160, "all are confirmed");
-    // It stays alone without being told again.
+    // It remains a single-node cluster after a restart without the option.
     cluster.kill(1);
     cluster.restart(&[1]);
     let http = cluster.http(1);
@@ -196,7 +197,7 @@ fn the_last_node_can_be_forced_to_form_a_new_cluster_that_others_join() {
     let consumer = cluster.channel(3);
     consume_all(&consumer);
     let taken = expect_all(&cluster, &consumer, wanted);
-    assert_eq!(taken.len(), 160, "none comes twice");
+    assert_eq!(taken.len(), 160, "no duplicates");
 }
 
 #[test]
@@ -234,9 +235,9 @@ fn members_change_under_load_and_nothing_is_lost() {
     expect_all(&cluster, &consumer, wanted);
 }
 
-/// A new member follows another leader only when all members have told it what they remember.
+/// A new member follows another leader only after all members have reported their state to it.
 #[test]
-fn a_new_member_gets_its_vote_although_it_missed_the_removal_of_one_that_is_gone() {
+fn a_new_member_becomes_a_voter_although_it_missed_the_removal_of_a_dead_member() {
     let mut cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let http = cluster.http(1);
@@ -271,7 +272,7 @@ fn nodes_that_start_with_the_first_one_join_it() {
 }
 
 #[test]
-fn nodes_that_come_together_begin_no_group_of_their_own() {
+fn nodes_that_join_together_form_no_group_of_their_own() {
     let mut cluster = TestCluster::start();
     fill_all(&cluster);
     cluster.start_more_at_once(3, |_| 1..=6);
@@ -280,24 +281,24 @@ fn nodes_that_come_together_begin_no_group_of_their_own() {
     }
     let publisher = cluster.channel(4);
     publisher.confirm_select();
-    // A group of their own would show when the true one is silent.
+    // If the new nodes had formed their own group, it would still have a leader after this.
     (1..=3).for_each(|node| cluster.kill(node));
     let leaderless = || {
-        let said = cluster.http(4).send(
+        let response = cluster.http(4).send(
             "GET",
             "/api/health/checks/quorum-queues-without-elected-leaders/all-vhosts",
             None,
         );
-        said.body["queues"].as_array().map_or(0, Vec::len)
+        response.body["queues"].as_array().map_or(0, Vec::len)
     };
-    expect_soon("it has long given up on the others", &false, || {
+    expect_soon("a confirm without a majority", &false, || {
         publisher.publish_confirmed(&Publication::to_queue("none", "m"))
     });
     assert_eq!(leaderless(), queues().len());
 }
 
 #[test]
-fn the_node_that_began_alone_comes_back_to_the_others_with_an_empty_disk() {
+fn the_initial_node_rejoins_its_cluster_with_an_empty_disk() {
     let mut cluster = TestCluster::of_nodes(1, &[]);
     let wanted = fill_all(&cluster);
     cluster.start_more_at_once(2, |_| 1..=3);
@@ -325,7 +326,7 @@ fn groups_stay_shrunk_through_a_restart_and_for_queues_that_come_later() {
 }
 
 #[test]
-fn a_new_member_that_does_not_catch_up_holds_up_nobody() {
+fn a_new_member_that_does_not_catch_up_blocks_no_publish() {
     let mut cluster = TestCluster::of_nodes(NODES, &["cluster.group_size=1"]);
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     let leader = cluster.leader("q", 1);

@@ -1,4 +1,5 @@
-//! A change that was answered on one node holds on every other one, whatever happened to that meanwhile.
+//! A metadata change that one node has acknowledged applies on all, even on one that was paused or
+//! cut off at the time.
 
 use std::sync::Barrier;
 
@@ -12,23 +13,23 @@ fn subscribe(channel: &Channel, queue: &str, exchange: &str) {
     channel.bind(queue, exchange, "");
 }
 
-/// Each node in turn, so that one of them leads the metadata.
+/// Pauses each node in turn, so that the metadata leader is covered too.
 #[test]
 fn a_resumed_node_uses_the_metadata_that_changed_during_its_pause() {
     let cluster = TestCluster::start();
-    for still in 1..=NODES {
+    for paused in 1..=NODES {
         let [old, new, first, second] =
-            ["old", "new", "first", "second"].map(|name| format!("{name}-{still}"));
-        let declaring = cluster.channel(still % NODES + 1);
-        let [to_old, to_new, asking] = [(); 3].map(|()| cluster.channel(still));
+            ["old", "new", "first", "second"].map(|name| format!("{name}-{paused}"));
+        let declaring = cluster.channel(paused % NODES + 1);
+        let [to_old, to_new, asking] = [(); 3].map(|()| cluster.channel(paused));
         to_old.declare_exchange(&ExchangeSpec::durable(&old, "fanout"));
-        // Both live where they are published to, so that no link has to take a message.
+        // Both queues are on the publisher's node, so that no message crosses a link.
         subscribe(&to_old, &first, &old);
         to_old.declare(&QueueSpec::durable(&second));
         to_old.confirm_select();
         to_new.confirm_select();
 
-        cluster.node(still).pause();
+        cluster.node(paused).pause();
         declaring.bind(&second, &old, "");
         declaring.declare_exchange(&ExchangeSpec::durable(&new, "fanout"));
         declaring.bind(&second, &new, "");
@@ -36,7 +37,7 @@ fn a_resumed_node_uses_the_metadata_that_changed_during_its_pause() {
         to_old.publish(&Publication::new(&old, "", "for both"));
         to_new.publish(&Publication::new(&new, "", "for the second"));
         asking.send(&queue_declare(&QueueSpec::passive(&new)));
-        cluster.node(still).resume();
+        cluster.node(paused).resume();
 
         assert_eq!(to_old.outcomes(), [(1, true)], "{}", cluster.logs());
         assert_eq!(to_new.outcomes(), [(1, true)], "{}", cluster.logs());

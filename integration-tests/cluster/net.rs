@@ -1,8 +1,7 @@
-//! A network of its own for the nodes of a test: each node in a network namespace, all on one
-//! bridge, with cuts between any two of them in either direction, delay and loss.
+//! A private network for the nodes of a test: one network namespace per node, all on one bridge. It
+//! can inject one-way or two-way partitions, delay and packet loss.
 //!
-//! Knows the programs `ip`, `iptables` and `tc`, which need root; nothing of brokers. Clients reach
-//! every node whatever is cut between nodes.
+//! Uses `ip`, `iptables` and `tc`, which need root. Partitions do not affect clients.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,13 +9,13 @@ use std::path::Path;
 use std::process::{Command, id};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Part of every name, so that leftovers can be told from others.
+/// The prefix of all names, which identifies the leftovers of earlier test runs.
 const PREFIX: &str = "sqt";
 /// Where `ip netns` keeps its names.
 const NAMES: &str = "/run/netns";
-/// What lies there in a namespace's folder takes the place of files in `/etc`.
+/// Files in a namespace's subdirectory of this directory override those in `/etc`.
 const FILES: &str = "/etc/netns";
-/// A name that has the addresses of all nodes, in every node's namespace.
+/// A host name that resolves to all nodes, in every node's namespace.
 pub(crate) const ALL_NODES: &str = "nodes.test";
 
 static IS_TAKEN: Mutex<bool> = Mutex::new(false);
@@ -49,47 +48,47 @@ pub(crate) struct Net {
 }
 
 impl Net {
-    /// Builds the network; tells why it cannot be had here.
+    /// Builds the network, or returns why this machine cannot.
     pub(crate) fn build(nodes: u64) -> Result<Net, String> {
         let turn = Turn::take();
         remove_leftovers();
         let net = Net { nodes, _turn: turn };
-        // Dropping it takes away what was built by then.
-        net.lay()?;
+        // After an error, dropping `net` removes the parts that were built.
+        net.set_up()?;
         Ok(net)
     }
 
-    /// Where a node is.
+    /// Returns a node's IP address.
     pub(crate) fn address(node: u64) -> IpAddr {
         let [a, b] = subnet();
         IpAddr::V4(Ipv4Addr::new(10, a, b, node as u8))
     }
 
-    /// What runs a program inside of a node's namespace.
+    /// Returns the command prefix that runs a program in a node's namespace.
     pub(crate) fn launcher(node: u64) -> Vec<String> {
         ["ip", "netns", "exec", &name(node)]
             .map(String::from)
             .into()
     }
 
-    /// Nothing goes from one node to another any more. The other direction stays.
+    /// Drops all packets from one node to another, in that direction only.
     pub(crate) fn cut(&self, from: u64, to: u64) {
         let from = Net::address(from).to_string();
-        inside(
+        run_in_namespace(
             to,
             &["iptables", "-w", "-A", "INPUT", "-s", &from, "-j", "DROP"],
         );
     }
 
-    /// Nothing goes between the two.
-    pub(crate) fn part(&self, one: u64, other: u64) {
+    /// Drops all packets between two nodes, in both directions.
+    pub(crate) fn partition(&self, one: u64, other: u64) {
         self.cut(one, other);
         self.cut(other, one);
     }
 
-    /// One packet in so many that a node should get is lost, and all that it sends is late, where the
-    /// kernel can do that.
-    pub(crate) fn weather(&self, node: u64, lost_one_in: u32, late_ms: u32) {
+    /// Drops one in `lost_one_in` of a node's incoming packets, and delays its outgoing packets if
+    /// the kernel supports that.
+    pub(crate) fn degrade(&self, node: u64, lost_one_in: u32, delay_ms: u32) {
         let probability = (1.0 / f64::from(lost_one_in)).to_string();
         let drop = [
             "-m",
@@ -99,15 +98,15 @@ impl Net {
             "--probability",
             &probability,
         ];
-        let mut words = vec!["iptables", "-w", "-A", "INPUT"];
-        words.extend(drop.into_iter().chain(["-j", "DROP"]));
-        inside(node, &words);
-        let late = format!("{late_ms}ms");
-        shape(node, &["netem", "delay", &late, &late]);
+        let mut arguments = vec!["iptables", "-w", "-A", "INPUT"];
+        arguments.extend(drop.into_iter().chain(["-j", "DROP"]));
+        run_in_namespace(node, &arguments);
+        let delay = format!("{delay_ms}ms");
+        shape(node, &["netem", "delay", &delay, &delay]);
     }
 
-    /// The node sends no faster than this, where the kernel can do that.
-    pub(crate) fn narrow(&self, node: u64, megabits: u32) {
+    /// Limits a node's outgoing bandwidth, if the kernel supports that.
+    pub(crate) fn limit_bandwidth(&self, node: u64, megabits: u32) {
         shape(
             node,
             &[
@@ -122,11 +121,11 @@ impl Net {
         );
     }
 
-    /// Everything arrives again, at once.
+    /// Removes all partitions, packet loss, delays and bandwidth limits.
     pub(crate) fn heal(&self) {
         for node in 1..=self.nodes {
-            inside(node, &["iptables", "-w", "-F", "INPUT"]);
-            // There may be no weather.
+            run_in_namespace(node, &["iptables", "-w", "-F", "INPUT"]);
+            // This fails if the node has no delay or bandwidth limit.
             let _ = run(
                 "ip",
                 &[
@@ -144,7 +143,7 @@ impl Net {
         }
     }
 
-    fn lay(&self) -> Result<(), String> {
+    fn set_up(&self) -> Result<(), String> {
         let [a, b] = subnet();
         let (switch, own) = (name(0), format!("{PREFIX}{}", id()));
         run("ip", &["netns", "add", &switch])?;
@@ -171,14 +170,14 @@ impl Net {
         )?;
         run("ip", &["link", "set", &own, "up"])?;
         for node in 1..=self.nodes {
-            let (space, port) = (name(node), format!("port{node}"));
+            let (namespace, port) = (name(node), format!("port{node}"));
             let address = format!("{}/24", Net::address(node));
-            run("ip", &["netns", "add", &space])?;
+            run("ip", &["netns", "add", &namespace])?;
             run(
                 "ip",
                 &[
                     "-n", &switch, "link", "add", &port, "type", "veth", "peer", "name", "net",
-                    "netns", &space,
+                    "netns", &namespace,
                 ],
             )?;
             run(
@@ -187,19 +186,22 @@ impl Net {
                     "-n", &switch, "link", "set", &port, "master", "bridge", "up",
                 ],
             )?;
-            run("ip", &["-n", &space, "addr", "add", &address, "dev", "net"])?;
-            run("ip", &["-n", &space, "link", "set", "net", "up"])?;
-            run("ip", &["-n", &space, "link", "set", "lo", "up"])?;
             run(
                 "ip",
-                &["netns", "exec", &space, "iptables", "-w", "-L", "INPUT"],
+                &["-n", &namespace, "addr", "add", &address, "dev", "net"],
+            )?;
+            run("ip", &["-n", &namespace, "link", "set", "net", "up"])?;
+            run("ip", &["-n", &namespace, "link", "set", "lo", "up"])?;
+            run(
+                "ip",
+                &["netns", "exec", &namespace, "iptables", "-w", "-L", "INPUT"],
             )?;
             let hosts =
                 (1..=self.nodes).map(|node| format!("{} {ALL_NODES}\n", Net::address(node)));
-            let dir = Path::new(FILES).join(&space);
+            let dir = Path::new(FILES).join(&namespace);
             let written = fs::create_dir_all(&dir)
                 .and_then(|()| fs::write(dir.join("hosts"), hosts.collect::<String>()));
-            written.map_err(|error| format!("the nodes cannot be named: {error}"))?;
+            written.map_err(|error| format!("failed to write the hosts file: {error}"))?;
         }
         Ok(())
     }
@@ -208,13 +210,13 @@ impl Net {
 impl Drop for Net {
     fn drop(&mut self) {
         remove_all_of(&format!("{PREFIX}{}n", id()));
-        // Its other end may not have been made.
+        // The veth pair may not have been created.
         let _ = run("ip", &["link", "del", &format!("{PREFIX}{}", id())]);
     }
 }
 
 fn shape(node: u64, how: &[&str]) {
-    let words = [
+    let arguments = [
         "netns",
         "exec",
         &name(node),
@@ -225,7 +227,7 @@ fn shape(node: u64, how: &[&str]) {
         "net",
         "root",
     ];
-    if let Err(why) = run("ip", &[&words, how].concat()) {
+    if let Err(why) = run("ip", &[&arguments, how].concat()) {
         integration_tests::say(&format!("SKIPPED: {}, for {why}", how[0]));
     }
 }
@@ -239,7 +241,7 @@ fn subnet() -> [u8; 2] {
     [200 + (id >> 8) as u8 % 50, id as u8]
 }
 
-/// Networks of test processes that were killed.
+/// Removes the networks of test processes that were killed.
 fn remove_leftovers() {
     let Ok(names) = fs::read_dir(NAMES) else {
         return;
@@ -265,7 +267,7 @@ fn remove_all_of(prefix: &str) {
     for name in names.flatten() {
         let name = name.file_name().to_string_lossy().into_owned();
         if name.starts_with(prefix) {
-            // Whoever else removes it is welcome.
+            // Another test process may have removed it already.
             let _ = run("ip", &["netns", "del", &name]);
             let _ = fs::remove_dir_all(Path::new(FILES).join(&name));
         }
@@ -273,26 +275,26 @@ fn remove_all_of(prefix: &str) {
 }
 
 #[track_caller]
-fn inside(node: u64, words: &[&str]) {
-    let space = name(node);
-    let words: Vec<&str> = ["netns", "exec", &space]
+fn run_in_namespace(node: u64, arguments: &[&str]) {
+    let namespace = name(node);
+    let arguments: Vec<&str> = ["netns", "exec", &namespace]
         .into_iter()
-        .chain(words.iter().copied())
+        .chain(arguments.iter().copied())
         .collect();
-    if let Err(why) = run("ip", &words) {
-        panic!("the network does not do as it is told: {why}");
+    if let Err(why) = run("ip", &arguments) {
+        panic!("failed to configure the network: {why}");
     }
 }
 
-fn run(program: &str, words: &[&str]) -> Result<(), String> {
-    let output = Command::new(program).args(words).output();
+fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
+    let output = Command::new(program).args(arguments).output();
     let output = output.map_err(|error| format!("{program} cannot be run: {error}"))?;
     if output.status.success() {
         Ok(())
     } else {
         Err(format!(
             "{program} {}: {}",
-            words.join(" "),
+            arguments.join(" "),
             String::from_utf8_lossy(&output.stderr).trim()
         ))
     }

@@ -1,4 +1,4 @@
-//! What any node tells of all of them: their machines, and the connections of their clients.
+//! Every node's HTTP API reports on the whole cluster: nodes, connections, consumers and counts.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn list(http: &Http, path: &str) -> Vec<Value> {
     listed.as_array().cloned().unwrap_or_default()
 }
 
-/// The nodes that have something of the list, in order.
+/// Returns the `node` field of each row of a list, sorted.
 fn nodes_in(http: &Http, path: &str) -> Vec<String> {
     let rows = list(http, path);
     let nodes = rows.iter().filter_map(|row| row["node"].as_str());
@@ -67,7 +67,7 @@ fn every_node_lists_the_connections_of_all_and_closes_them() {
 }
 
 #[test]
-fn every_node_reports_the_machines_of_all() {
+fn every_node_reports_the_resources_of_all_nodes() {
     let mut cluster = TestCluster::start();
     let memory = |node: u64| -> Vec<bool> {
         let nodes = list(&cluster.http(node), "/api/nodes");
@@ -104,7 +104,7 @@ fn every_node_reports_the_machines_of_all() {
 }
 
 #[test]
-fn every_node_reports_whose_consumers_a_queue_has_and_which_of_them_is_stuck() {
+fn every_node_lists_the_consumers_of_a_queue_and_which_of_them_is_stuck() {
     let cluster = TestCluster::start();
     let channels: Vec<_> = (1..=NODES).map(|node| cluster.channel(node)).collect();
     let queue = QueueSpec::quorum("jobs").argument("x-single-active-consumer", true);

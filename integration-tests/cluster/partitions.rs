@@ -1,4 +1,4 @@
-//! What clients are promised while nodes do not hear each other, or did not for a while.
+//! The guarantees for clients during and after a network partition or a pause.
 
 use std::thread::sleep;
 
@@ -9,7 +9,7 @@ use crate::local_cluster::{TestCluster, others};
 use crate::scenario::FAULT;
 
 #[test]
-fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
+fn two_partitioned_nodes_serve_each_others_clients_through_the_third() {
     let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
         return;
     };
@@ -18,7 +18,7 @@ fn two_nodes_that_a_third_one_reaches_serve_each_others_clients() {
     there.declare(&QueueSpec::durable("there"));
     here.confirm_select();
     there.confirm_select();
-    cluster.net().part(1, 2);
+    cluster.net().partition(1, 2);
     // A message waits until the two have noticed, and then goes through the third node.
     for (channel, queue) in [(&here, "there"), (&there, "here")] {
         let message = Publication::to_queue(queue, "!");
@@ -54,8 +54,8 @@ fn an_ack_that_was_lost_with_its_link_is_sent_again_by_a_node_outside_the_group(
     let [outside, third] = others(leader);
     let consumer = cluster.channel(outside);
     let held = consumer.get_soon("q");
-    cluster.net().part(outside, leader);
-    cluster.net().part(outside, third);
+    cluster.net().partition(outside, leader);
+    cluster.net().partition(outside, third);
     consumer.ack(&held);
     cluster.expect_missed(outside);
     cluster.expect_missed(leader);
@@ -65,7 +65,7 @@ fn an_ack_that_was_lost_with_its_link_is_sent_again_by_a_node_outside_the_group(
 }
 
 #[test]
-fn a_node_that_stood_still_drops_no_message_whose_queue_it_has_not_heard_of() {
+fn a_resumed_node_drops_no_message_for_a_queue_declared_during_its_pause() {
     let cluster = TestCluster::start();
     let (declaring, publishing) = (cluster.channel(1), cluster.channel(3));
     publishing.confirm_select();
@@ -75,8 +75,8 @@ fn a_node_that_stood_still_drops_no_message_whose_queue_it_has_not_heard_of() {
         declaring.declare(&QueueSpec::quorum(&queue));
         publishing.publish(&Publication::to_queue(&queue, "early"));
         cluster.node(3).resume();
-        let confirmed = publishing.outcomes().iter().all(|(_, taken)| *taken);
-        // Refused or stored; never taken and dropped.
+        let confirmed = publishing.outcomes().iter().all(|(_, is_ack)| *is_ack);
+        // The message is nacked or stored, but never confirmed and dropped.
         let stored = u64::from(confirmed);
         expect_soon("messages", &stored, || declaring.ready(&queue));
         let publish = || publishing.publish_confirmed(&Publication::to_queue(&queue, "late"));

@@ -1,4 +1,4 @@
-//! A leader that stands still and goes on: before anybody else wants to lead, or when somebody does already.
+//! A leader is paused, and resumes either before or after another is elected.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
 
 use crate::local_cluster::{NODES, TestCluster, others};
 
-/// Longer than a leader decides without an answer of the others, shorter than they wait for it.
-const STANDSTILL: Duration = Duration::from_millis(900);
+/// Longer than the leader's lease, and shorter than the election timeout.
+const PAUSE: Duration = Duration::from_millis(900);
 const TURNS: usize = 3;
 
 #[test]
-fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
+fn consumers_on_every_node_continue_after_a_short_pause_of_the_leader() {
     let cluster = TestCluster::start();
     let publisher = cluster.channel(1);
     publisher.declare(&QueueSpec::quorum("q"));
@@ -25,13 +25,13 @@ fn consumers_of_every_node_go_on_when_their_leader_has_faltered() {
     let leader = cluster.node(cluster.leader("q", 1));
     for _ in 0..TURNS {
         leader.pause();
-        sleep(STANDSTILL);
+        sleep(PAUSE);
         leader.resume();
         for _ in &consumers {
-            // A nack is the honest answer of a leader that may be none any more.
+            // A leader whose lease has expired may nack.
             while !publisher.publish_confirmed(&Publication::to_queue("q", b"m")) {}
         }
-        // Each has room for one: nobody's share can go to another.
+        // With a prefetch of 1, each consumer must get exactly one message.
         let deliveries: Vec<_> = consumers.iter().map(Channel::expect_delivery).collect();
         for (consumer, delivery) in consumers.iter().zip(&deliveries) {
             consumer.ack(delivery);
@@ -51,7 +51,7 @@ fn a_deposed_leader_delivers_nothing_that_was_acked_meanwhile() {
     own.consume(&ConsumerSpec::of("q"));
     let first = own.expect_delivery();
     cluster.node(leader).pause();
-    // It is read at once when the leader goes on, and makes room for the next.
+    // The leader reads this ack as soon as it resumes, which frees the prefetch slot.
     own.ack(&first);
     other.consume(&ConsumerSpec::of("q"));
     let taken = other.expect_deliveries(2);

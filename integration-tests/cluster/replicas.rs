@@ -1,4 +1,4 @@
-//! Changes of who is in a replica group and who leads it, and clusters that are larger than a group.
+//! Changes to a replica group's members and leader, and clusters that are larger than a group.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ fn status_path(queue: &str) -> String {
 }
 
 pub(crate) fn members(http: &Http, queue: &str) -> BTreeSet<String> {
-    let said = http.get(&status_path(queue));
-    let members = said.as_array().cloned().unwrap_or_default();
+    let response = http.get(&status_path(queue));
+    let members = response.as_array().cloned().unwrap_or_default();
     let names = members
         .iter()
         .filter_map(|member| member["Node Name"].as_str());
@@ -23,7 +23,7 @@ pub(crate) fn members(http: &Http, queue: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
+fn a_member_that_is_removed_and_added_again_catches_up() {
     let cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     let publisher = cluster.channel(2);
@@ -36,7 +36,7 @@ fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
     let two: BTreeSet<String> = [1, 2].map(name_of).into();
     expect_soon("the members", &two, || members(&http, "cluster.0"));
     assert_eq!(publish_all(&publisher, "between ", 80).len(), 80);
-    // Clients of the node that is no member any more are served all the same.
+    // The former member still serves clients of the queue.
     let outside = cluster.channel(3);
     outside.confirm_select();
     assert!(outside.publish_confirmed(&Publication::to_queue("cluster.0", "from outside")));
@@ -54,7 +54,7 @@ fn a_member_leaves_a_group_and_comes_back_to_all_of_it() {
 }
 
 #[test]
-fn leadership_goes_where_it_is_asked_to_and_nothing_is_refused_meanwhile() {
+fn leadership_moves_to_the_requested_node_without_a_nack() {
     let cluster = TestCluster::start();
     declare_all(&cluster.channel(1));
     let (publisher, consumer) = (cluster.channel(2), cluster.channel(3));
@@ -69,7 +69,7 @@ fn leadership_goes_where_it_is_asked_to_and_nothing_is_refused_meanwhile() {
         expect_soon("the leader", &node, || cluster.leader("cluster.0", 1));
     }
     let taken = expect_all(&cluster, &consumer, wanted);
-    assert_eq!(taken.len(), 80 * NODES as usize, "none comes twice");
+    assert_eq!(taken.len(), 80 * NODES as usize, "no duplicates");
 }
 
 #[test]
@@ -90,20 +90,20 @@ fn a_cluster_may_be_larger_than_its_groups() {
         channel.expect_ready("cluster.0", 5 * node);
     }
     five.kill(2);
-    // One of the five is no member of the group of this queue, whichever that is.
+    // Find a running node without a replica of this queue.
     let outside =
         (1..=5).find(|node| *node != 2 && !members(&http, "cluster.0").contains(&name_of(*node)));
     let outside = outside.expect("Two of five are no members.");
     let consumer = five.channel(outside);
     consume_all(&consumer);
     let taken = expect_all(&five, &consumer, wanted);
-    assert_eq!(taken.len(), 200, "none comes twice");
+    assert_eq!(taken.len(), 200, "no duplicates");
     five.channel(outside)
         .declare(&QueueSpec::quorum("declared.later"));
 }
 
 #[test]
-fn health_checks_report_what_a_cluster_cannot_lose_and_what_it_lacks() {
+fn health_checks_report_missing_nodes_critical_nodes_and_leaderless_queues() {
     const WHOLE: &str = "reached-target-cluster-size";
     const CRITICAL: &str = "node-is-quorum-critical";
     const LED: &str = "quorum-queues-without-elected-leaders/all-vhosts";
@@ -118,9 +118,9 @@ fn health_checks_report_what_a_cluster_cannot_lose_and_what_it_lacks() {
     };
     expect_soon("all is well", &[200, 200, 200], statuses);
     cluster.kill(1);
-    expect_soon("one more must not go", &[503, 503, 200], statuses);
+    expect_soon("the node is quorum-critical", &[503, 503, 200], statuses);
     cluster.kill(3);
-    expect_soon("nobody can lead", &[503, 503, 503], statuses);
+    expect_soon("no queue has a leader", &[503, 503, 503], statuses);
     let leaderless = http.send("GET", &format!("/api/health/checks/{LED}"), None);
     let names = leaderless.body["queues"].as_array().cloned();
     let names: BTreeSet<String> = names
@@ -170,7 +170,8 @@ fn a_node_that_was_just_added_removes_another_and_not_itself() {
         http.ok(method, &path, Some(&json!({"node": name_of(node)})));
     };
     ask(cluster.http(1), "POST", "leader", 1);
-    // So it knows the members from what the leader shows to outsiders.
+    // Node 3 misses its removal, so it learns the members from the leader's announcements to
+    // non-members.
     cluster.kill(3);
     ask(cluster.http(1), "DELETE", "replicas/delete", 3);
     cluster.restart(&[3]);

@@ -1,4 +1,4 @@
-//! A cluster under load that things happen to, and the judgement in the end.
+//! Runs a cluster under load while a test injects faults, and checks the invariants at the end.
 
 use std::ops::Range;
 use std::thread::sleep;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use integration_tests::{QueueSpec, expect_soon};
 
-use crate::clients::{Clients, LINES, line};
+use crate::clients::{Clients, LOAD_QUEUES, load_queue};
 use crate::history::History;
 use crate::host::Machines;
 use crate::invariants::{
@@ -17,12 +17,12 @@ use crate::local_cluster::{NODES, TestCluster};
 use crate::soak::Soak;
 
 /// How long the cluster is left alone between two faults.
-const CALM: Duration = Duration::from_secs(3);
+const FAULT_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a fault lasts: longer than an election.
 pub(crate) const FAULT: Duration = Duration::from_secs(4);
-/// How long the cluster may take to come right once the faults have stopped.
-const COMES_RIGHT_WITHIN: Duration = Duration::from_secs(60);
-/// How often each scenario happens; more by hand.
+/// How long the cluster may take to recover after the last fault.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The environment variable that sets how often each scenario injects its fault.
 const TURNS: &str = "SLUICEMQ_TEST_CLUSTER_TURNS";
 
 pub(crate) fn turns() -> u64 {
@@ -36,17 +36,17 @@ pub(crate) struct Scenario {
     clients: Clients,
     soak: Soak,
     /// Nodes without a majority, and when.
-    alone: Vec<(u64, Range<Instant>)>,
+    isolated: Vec<(u64, Range<Instant>)>,
 }
 
 impl Scenario {
-    /// Starts cluster and load in a network of their own, on machines like these; `None` where that
-    /// cannot be had.
+    /// Starts the cluster and its load in network namespaces. Returns `None` if those are
+    /// unavailable.
     pub(crate) fn begin_on(machines: Machines) -> Option<Scenario> {
         let cluster = TestCluster::in_own_network(machines)?;
         let channel = cluster.channel(1);
-        for number in 0..LINES {
-            channel.declare(&QueueSpec::quorum(&line(number)));
+        for number in 0..LOAD_QUEUES {
+            channel.declare(&QueueSpec::quorum(&load_queue(number)));
         }
         let history = History::default();
         let nodes: Vec<_> = (1..=NODES)
@@ -60,51 +60,50 @@ impl Scenario {
             history,
             clients,
             soak,
-            alone: Vec::new(),
+            isolated: Vec::new(),
         })
     }
 
-    /// Something happens to the cluster and is over when this returns: all members have found their leaders
-    /// again, however slow the machine is.
-    pub(crate) fn fault(&mut self, happens: impl FnOnce(&mut TestCluster)) {
-        sleep(CALM);
+    /// Runs `inject`, which causes a fault and ends it. Then waits until all members have a leader
+    /// again, so that the recorded fault includes the recovery even on a slow machine.
+    pub(crate) fn fault(&mut self, inject: impl FnOnce(&mut TestCluster)) {
+        sleep(FAULT_INTERVAL);
         self.history.fault_begins();
-        happens(&mut self.cluster);
-        self.cluster.expect_led((0..LINES).map(line));
+        inject(&mut self.cluster);
+        self.cluster.expect_led((0..LOAD_QUEUES).map(load_queue));
         self.history.fault_ends();
     }
 
     /// As `fault`: once `cut_off` has returned, `node` reaches no majority for a while.
-    pub(crate) fn fault_alone(&mut self, node: u64, cut_off: impl FnOnce(&mut TestCluster)) {
-        let mut alone = None;
+    pub(crate) fn isolate(&mut self, node: u64, cut_off: impl FnOnce(&mut TestCluster)) {
+        let mut isolated = None;
         self.fault(|cluster| {
             cut_off(cluster);
             let begun = Instant::now();
             sleep(FAULT);
-            alone = Some((node, begun..Instant::now()));
+            isolated = Some((node, begun..Instant::now()));
             cluster.net().heal();
         });
-        self.alone.extend(alone);
+        self.isolated.extend(isolated);
     }
 
-    /// The faults are over: everything drains, all members hold the same, and nothing that was seen
-    /// breaks a rule.
+    /// Drains the queues, and checks that the replicas agree and no invariant was violated.
     #[track_caller]
     pub(crate) fn end(self) {
-        sleep(CALM);
+        sleep(FAULT_INTERVAL);
         let Scenario {
             cluster,
             history,
             clients,
             soak,
-            alone,
+            isolated,
         } = self;
         assert!(
-            clients.stop_publishing(COMES_RIGHT_WITHIN),
+            clients.stop_publishing(RECOVERY_TIMEOUT),
             "some publishes have no outcome\n{}",
             cluster.logs()
         );
-        let end = Instant::now() + COMES_RIGHT_WITHIN;
+        let end = Instant::now() + RECOVERY_TIMEOUT;
         let mut lost = confirmed_is_not_lost(&history.events());
         while !lost.is_empty() && Instant::now() < end {
             sleep(Duration::from_millis(200));
@@ -115,32 +114,32 @@ impl Scenario {
         violations.extend(soak.finish());
         violations.extend(settled_stays_settled(&history));
         violations.extend(order_is_kept(&events));
-        for (node, alone) in &alone {
-            violations.extend(minority_confirms_nothing(&events, *node, alone));
+        for (node, isolated) in &isolated {
+            violations.extend(minority_confirms_nothing(&events, *node, isolated));
         }
         assert!(
             violations.is_empty(),
-            "{} rules are broken, among them:\n{}\n{}{}",
+            "{} invariant violations, among them:\n{}\n{}{}",
             violations.len(),
             violations[..violations.len().min(SHOWN_MAX)].join("\n"),
-            cluster.queues_now(),
+            cluster.queue_report(),
             cluster.logs()
         );
         for node in 1..=NODES {
             let channel = cluster.channel(node);
             let left = || {
-                (0..LINES)
-                    .map(|number| channel.ready(&line(number)))
+                (0..LOAD_QUEUES)
+                    .map(|number| channel.ready(&load_queue(number)))
                     .sum::<u64>()
             };
             expect_soon(&format!("messages left as node {node} sees it"), &0, left);
         }
-        cluster.expect_equal_members((0..LINES).map(line));
-        let words = cluster.logs();
-        assert!(!words.contains("task panicked"), "{words}");
+        cluster.expect_equal_members((0..LOAD_QUEUES).map(load_queue));
+        let log = cluster.logs();
+        assert!(!log.contains("task panicked"), "{log}");
         let confirmed = events
             .iter()
-            .filter(|event| event.what == crate::history::What::Confirmed);
+            .filter(|event| event.kind == crate::history::EventKind::Confirmed);
         println!("{} messages confirmed", confirmed.count());
         clients.end();
     }

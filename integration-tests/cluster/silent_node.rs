@@ -428,7 +428,7 @@ fn messages_that_a_cut_off_home_confirms_for_a_deleted_queue_become_dead_letters
     let home = declare(&cluster, SILENT, &QueueSpec::durable("orders"));
     declare(&cluster, SILENT, &QueueSpec::transient("transient"));
     for node in others(SILENT) {
-        cluster.net().part(SILENT, node);
+        cluster.net().partition(SILENT, node);
     }
     cluster.expect_deleted("transient", 1);
     other.delete("orders");

@@ -1,5 +1,6 @@
-//! Journals that hold a few thousand messages: files are flushed all the time, logs are cut, and whoever was away for a
-//! moment gets a snapshot. Nothing that was confirmed may fall between journal and segments, on any member.
+//! Journals that hold only a few thousand messages, so that files are flushed and logs truncated
+//! constantly, and a member needs a snapshot after a short absence. No member may lose a confirmed
+//! message while it moves from the journal to a segment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,27 +20,27 @@ use crate::scenario::turns;
 const ALL: [u64; 3] = [1, 2, 3];
 const LOST_AFTER: Duration = Duration::from_secs(20);
 const BODY_BYTES: usize = 2_000;
-/// Messages that are more than such a journal.
-const JOURNAL_OF_MESSAGES: u64 = 2_500;
+/// Enough messages to overflow a small journal.
+const JOURNAL_MESSAGES: u64 = 2_500;
 
-/// A queue, and what it must hold.
-struct Line {
+/// A queue, and the confirmed messages that it must contain.
+struct TrackedQueue {
     name: String,
     confirmed: BTreeSet<u64>,
     published: u64,
 }
 
-impl Line {
-    fn declare(cluster: &TestCluster, node: u64, spec: &QueueSpec) -> Line {
-        Line {
+impl TrackedQueue {
+    fn declare(cluster: &TestCluster, node: u64, spec: &QueueSpec) -> TrackedQueue {
+        TrackedQueue {
             name: cluster.channel(node).declare(spec).name,
             confirmed: BTreeSet::new(),
             published: 0,
         }
     }
 
-    /// Publishes and waits for nothing.
-    fn pour(&mut self, channel: &Channel, count: u64) {
+    /// Publishes without waiting for confirms.
+    fn publish(&mut self, channel: &Channel, count: u64) {
         let numbers = self.published + 1..=self.published + count;
         let message = |number| {
             Publication::to_queue(&self.name, format!("{number:<BODY_BYTES$}"))
@@ -53,12 +54,13 @@ impl Line {
     fn fill(&mut self, cluster: &TestCluster, node: u64, count: u64) {
         let (channel, before) = (cluster.channel(node), self.published);
         channel.confirm_select();
-        self.pour(&channel, count);
+        self.publish(&channel, count);
         let acks = channel.outcomes().into_iter().filter(|(_, ack)| *ack);
         self.confirmed.extend(acks.map(|(tag, _)| before + tag));
     }
 
-    /// So many of the confirmed ones come. Others may be in between, and what comes again may come anywhere.
+    /// Consumes `count` confirmed messages and checks their order. Unconfirmed and redelivered
+    /// messages may arrive in any position.
     fn take(&mut self, cluster: &TestCluster, node: u64, count: usize) {
         let channel = cluster.channel(node);
         channel.prefetch(100);
@@ -75,7 +77,11 @@ impl Line {
             };
             let number: u64 = delivery.text().trim().parse().expect("A number.");
             if self.confirmed.remove(&number) && !delivery.redelivered {
-                assert!(last < number, "{}: {number} came behind {last}", self.name);
+                assert!(
+                    last < number,
+                    "{}: {number} arrived after {last}",
+                    self.name
+                );
                 last = number;
             }
             channel.ack(&delivery);
@@ -83,7 +89,7 @@ impl Line {
         channel.close();
     }
 
-    fn expect_whole(mut self, cluster: &TestCluster) {
+    fn expect_no_loss(mut self, cluster: &TestCluster) {
         cluster.expect_equal_members(std::iter::once(self.name.clone()));
         self.take(cluster, 1, self.confirmed.len());
     }
@@ -101,8 +107,8 @@ fn kill_and_start(cluster: &mut TestCluster, nodes: &[u64]) {
 #[test]
 fn a_queue_that_has_paged_out_keeps_its_first_messages_through_a_restart() {
     let mut cluster = TestCluster::start();
-    let mut line = Line::declare(&cluster, 1, &paging("q"));
-    line.fill(&cluster, 1, 500);
+    let mut queue = TrackedQueue::declare(&cluster, 1, &paging("q"));
+    queue.fill(&cluster, 1, 500);
     for node in ALL {
         let segments = cluster.node(node).data_dir().join("segments");
         let has_any = || segments.read_dir().is_ok_and(|files| files.count() > 0);
@@ -110,36 +116,36 @@ fn a_queue_that_has_paged_out_keeps_its_first_messages_through_a_restart() {
     }
     cluster.terminate();
     cluster.restart(&ALL);
-    line.expect_whole(&cluster);
+    queue.expect_no_loss(&cluster);
 }
 
 #[test]
 fn a_member_keeps_what_it_had_before_a_snapshot_through_a_restart() {
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
-    let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
-    line.fill(&cluster, 1, 50);
-    cluster.expect_equal_members(std::iter::once(line.name.clone()));
+    let mut queue = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("q"));
+    queue.fill(&cluster, 1, 50);
+    cluster.expect_equal_members(std::iter::once(queue.name.clone()));
     cluster.node(3).pause();
-    // What the first ones find of leaders may be out of date.
-    while line.confirmed.len() < 2 * JOURNAL_OF_MESSAGES as usize {
-        line.fill(&cluster, 1, 500);
+    // The first publishes may be sent to an outdated leader, so count only confirms.
+    while queue.confirmed.len() < 2 * JOURNAL_MESSAGES as usize {
+        queue.fill(&cluster, 1, 500);
     }
     cluster.node(3).resume();
-    cluster.expect_equal_members(std::iter::once(line.name.clone()));
+    cluster.expect_equal_members(std::iter::once(queue.name.clone()));
     kill_and_start(&mut cluster, &[3]);
-    line.expect_whole(&cluster);
+    queue.expect_no_loss(&cluster);
 }
 
 #[test]
-fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_leader() {
+fn an_uncommitted_purge_deletes_nothing_from_the_disk_of_its_leader() {
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
-    let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
-    line.fill(&cluster, 1, 2 * JOURNAL_OF_MESSAGES);
+    let mut queue = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("q"));
+    queue.fill(&cluster, 1, 2 * JOURNAL_MESSAGES);
     // The followers must be able to elect a leader by themselves later.
-    cluster.expect_voters(std::iter::once(line.name.clone()));
-    cluster.expect_equal_members(std::iter::once(line.name.clone()));
+    cluster.expect_voters(std::iter::once(queue.name.clone()));
+    cluster.expect_equal_members(std::iter::once(queue.name.clone()));
     let leader = cluster.leader("q", 1);
-    let mut other = Line::declare(&cluster, leader, &QueueSpec::durable("other"));
+    let mut other = TrackedQueue::declare(&cluster, leader, &QueueSpec::durable("other"));
     let (purging, followers) = (cluster.channel(leader), others(leader));
     followers.iter().for_each(|node| cluster.kill(*node));
     let answer = purging
@@ -147,32 +153,33 @@ fn a_purge_that_no_majority_has_heard_of_leaves_no_trace_on_the_disk_of_its_lead
         .try_call(1, &queue_purge("q"), Duration::from_secs(1));
     assert!(answer.is_none(), "{answer:?}");
     // The files before the purge are flushed.
-    other.fill(&cluster, leader, JOURNAL_OF_MESSAGES / 2);
+    other.fill(&cluster, leader, JOURNAL_MESSAGES / 2);
     cluster.kill(leader);
     cluster.restart(&followers);
-    line.fill(&cluster, followers[0], 1);
+    queue.fill(&cluster, followers[0], 1);
     cluster.restart(&[leader]);
-    line.expect_whole(&cluster);
+    queue.expect_no_loss(&cluster);
 }
 
-/// No file can go before its entries are applied, which takes an election, whose votes take a file.
+/// This could deadlock: a journal file is freed only after its entries are applied, which needs an
+/// election, whose votes need journal space.
 #[test]
 fn nodes_that_start_with_full_journals_elect_a_leader() {
     let mut cluster = TestCluster::of_nodes(NODES, &[SMALL[0], "storage.journal_cap=2MiB"]);
-    let mut line = Line::declare(&cluster, 1, &QueueSpec::quorum("q"));
+    let mut queue = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("q"));
     for _ in 0..2 {
-        line.fill(&cluster, 1, 100);
+        queue.fill(&cluster, 1, 100);
         kill_and_start(&mut cluster, &ALL);
     }
-    line.fill(&cluster, 1, JOURNAL_OF_MESSAGES);
-    line.expect_whole(&cluster);
+    queue.fill(&cluster, 1, JOURNAL_MESSAGES);
+    queue.expect_no_loss(&cluster);
 }
 
 #[test]
 fn a_member_that_was_removed_while_it_was_away_serves_other_queues_and_can_come_back() {
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
-    let mut left = Line::declare(&cluster, 1, &QueueSpec::quorum("left"));
-    let mut other = Line::declare(&cluster, 1, &QueueSpec::quorum("other"));
+    let mut left = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("left"));
+    let mut other = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("other"));
     cluster.expect_voters(["left", "other"].map(String::from).into_iter());
     left.fill(&cluster, 1, 50);
     cluster.expect_equal_members(std::iter::once(left.name.clone()));
@@ -186,21 +193,21 @@ fn a_member_that_was_removed_while_it_was_away_serves_other_queues_and_can_come_
     });
     cluster.restart(&[3]);
     for _ in 0..3 {
-        other.fill(&cluster, 3, JOURNAL_OF_MESSAGES);
+        other.fill(&cluster, 3, JOURNAL_MESSAGES);
     }
-    other.expect_whole(&cluster);
+    other.expect_no_loss(&cluster);
 
     http.post(&format!("{replicas}/add"), &third);
     cluster.expect_voters(std::iter::once(left.name.clone()));
     kill_and_start(&mut cluster, &[3]);
-    left.expect_whole(&cluster);
+    left.expect_no_loss(&cluster);
 }
 
 #[test]
 fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
     let cluster = TestCluster::of_nodes(NODES, &SMALL);
-    let mut left = Line::declare(&cluster, 1, &QueueSpec::quorum("left"));
-    let mut other = Line::declare(&cluster, 1, &QueueSpec::quorum("other"));
+    let mut left = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("left"));
+    let mut other = TrackedQueue::declare(&cluster, 1, &QueueSpec::quorum("other"));
     cluster.expect_voters(["left", "other"].map(String::from).into_iter());
     let leader = cluster.leader("left", 1);
     let follower = leader % NODES + 1;
@@ -216,11 +223,11 @@ fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
         }
     });
     for _ in 0..3 {
-        other.fill(&cluster, follower, JOURNAL_OF_MESSAGES);
+        other.fill(&cluster, follower, JOURNAL_MESSAGES);
     }
     http.post(&format!("{replicas}/add"), &member);
     cluster.expect_voters(std::iter::once(left.name.clone()));
-    left.expect_whole(&cluster);
+    left.expect_no_loss(&cluster);
 }
 
 #[test]
@@ -228,35 +235,39 @@ fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
     let seed = std::env::var("SLUICEMQ_TEST_SEED").ok();
     let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("A number."));
     say(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
-    let mut dice = SmallRng::seed_from_u64(seed);
+    let mut rng = SmallRng::seed_from_u64(seed);
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
 
-    let mut lines = vec![Line::declare(&cluster, 1, &paging("paging"))];
+    let mut queues = vec![TrackedQueue::declare(&cluster, 1, &paging("paging"))];
     for round in 0..3 * turns() {
-        let away = dice.random_range(1..=NODES);
-        let there = away % NODES + 1;
-        let any = dice.random_range(0..lines.len());
-        let pouring = cluster.channel(away);
-        lines[any].pour(&pouring, 500);
-        cluster.kill(away);
-        lines.push(Line::declare(
+        let killed = rng.random_range(1..=NODES);
+        let survivor = killed % NODES + 1;
+        let any = rng.random_range(0..queues.len());
+        let publisher = cluster.channel(killed);
+        queues[any].publish(&publisher, 500);
+        cluster.kill(killed);
+        queues.push(TrackedQueue::declare(
             &cluster,
-            there,
+            survivor,
             &QueueSpec::quorum(&format!("q{round}")),
         ));
-        for any in [0, any, lines.len() - 1] {
-            let line = &mut lines[any];
-            line.fill(&cluster, there, dice.random_range(1..JOURNAL_OF_MESSAGES));
-            line.take(&cluster, there, dice.random_range(0..=line.confirmed.len()));
+        for any in [0, any, queues.len() - 1] {
+            let queue = &mut queues[any];
+            queue.fill(&cluster, survivor, rng.random_range(1..JOURNAL_MESSAGES));
+            queue.take(
+                &cluster,
+                survivor,
+                rng.random_range(0..=queue.confirmed.len()),
+            );
         }
-        cluster.restart(&[away]);
+        cluster.restart(&[killed]);
         // While it catches up.
-        lines[any].fill(&cluster, there, dice.random_range(1..500));
-        let victims = [&[away][..], &[there], &ALL];
-        kill_and_start(&mut cluster, victims[dice.random_range(0..victims.len())]);
+        queues[any].fill(&cluster, survivor, rng.random_range(1..500));
+        let victims = [&[killed][..], &[survivor], &ALL];
+        kill_and_start(&mut cluster, victims[rng.random_range(0..victims.len())]);
     }
-    // A member's messages are seen only when it leads, but its count tells.
-    lines
+    // Only the leader's messages can be read, so followers are checked by their counts.
+    queues
         .into_iter()
-        .for_each(|line| line.expect_whole(&cluster));
+        .for_each(|queue| queue.expect_no_loss(&cluster));
 }

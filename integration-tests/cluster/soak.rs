@@ -1,5 +1,6 @@
-//! `sluicemq-perf soak` beside a scenario's own clients: a second judge, with an oracle that shares nothing with
-//! `invariants`, and with clients that return messages and drop their connections. Must not know what happens to the cluster.
+//! Runs `sluicemq-perf soak` beside a scenario's own clients, as an independent check. It shares no
+//! code with `invariants`, and its clients requeue messages and drop their connections. It must not
+//! know which faults are injected.
 
 use std::io::{self, BufRead, BufReader};
 use std::net::SocketAddr;
@@ -9,13 +10,13 @@ use std::thread;
 use integration_tests::programs;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Light, and longer than any scenario. `--idle` is the time that the cluster has to come right.
+/// A light load that outlasts any scenario. `--idle` is the time allowed for recovery.
 const LOAD: &str = "soak --time 86400 --queues 2 --rate 50 --idle 60 --keep";
 
 pub(crate) struct Soak(Child);
 
 impl Soak {
-    /// Returns once it has its queues and is at work.
+    /// Returns once the tool has declared its queues and is publishing.
     pub(crate) fn start(nodes: impl Iterator<Item = SocketAddr>) -> Soak {
         let mut tool = Command::new(programs::built("sluicemq-perf"))
             .args(LOAD.split(' '))
@@ -32,9 +33,9 @@ impl Soak {
         soak
     }
 
-    /// Ends it and lets it drain. Answers its report if the oracle has found something.
+    /// Stops the tool and lets it drain its queues. Returns its report if it found a violation.
     pub(crate) fn finish(mut self) -> Option<String> {
-        kill_process(Pid::from_child(&self.0), Signal::TERM).expect("Our own child can be told.");
+        kill_process(Pid::from_child(&self.0), Signal::TERM).expect("SIGTERM can be sent.");
         let report = io::read_to_string(self.0.stdout.take().expect("It is piped."));
         let report = report.expect("It writes text.");
         let status = self.0.wait().expect("It is our child.");

@@ -44,8 +44,8 @@ fn connections_to_all_nodes_count_towards_a_limit_of_their_user() {
     assert!(first.is_some() && second.is_some());
     let third = cluster.node(3).address();
     expect_soon("a third one is refused", &true, || open(third).is_none());
-    // What a dead node had is free again.
+    // The connections of a dead node no longer count.
     cluster.kill(1);
-    expect_soon("there is room", &true, || open(third).is_some());
+    expect_soon("a slot is free", &true, || open(third).is_some());
     drop((first, second));
 }

@@ -1,4 +1,5 @@
-//! What a consumer has in hand when the leader of its queue dies stays its own, whatever rules the queue has.
+//! A consumer keeps its unacknowledged messages when the queue's leader dies, whatever the queue's
+//! settings are.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ fn consume(cluster: &TestCluster, spec: &QueueSpec) -> (u64, Channel) {
 }
 
 #[test]
-fn a_length_limit_does_not_count_it() {
+fn a_new_leader_excludes_unacked_messages_from_the_length_limit() {
     let mut cluster = TestCluster::start();
     let (leader, consumer) = consume(
         &cluster,
@@ -28,7 +29,7 @@ fn a_length_limit_does_not_count_it() {
     let publishers = others(leader).map(|node| cluster.channel(node));
     cluster.kill(leader);
     cluster.expect_missed(others(leader)[0]);
-    // They wait for the next leader, and are the first that it hears of.
+    // These publishes wait for the next leader, and are the first requests that it receives.
     publishers
         .iter()
         .for_each(|own| own.publish(&Publication::to_queue("q", "new")));
@@ -38,7 +39,7 @@ fn a_length_limit_does_not_count_it() {
 }
 
 #[test]
-fn a_delay_that_has_passed_does_not_give_it_to_another() {
+fn a_new_leader_does_not_redeliver_an_unacked_retry() {
     let mut cluster = TestCluster::start();
     let spec = QueueSpec::quorum("q")
         .argument("x-delayed-retry-type", "all")
@@ -85,7 +86,7 @@ fn only_the_deliveries_of_a_minority_leader_are_flagged_redelivered() {
 }
 
 #[test]
-fn what_was_acknowledged_before_a_channel_of_a_follower_closed_outlives_all_nodes() {
+fn an_ack_before_a_channel_close_on_a_follower_survives_a_crash_of_all_nodes() {
     let mut cluster = TestCluster::start();
     let (leader, consumer) = consume(&cluster, &QueueSpec::quorum("q"));
     consumer.put("q", "m");

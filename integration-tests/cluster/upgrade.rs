@@ -21,8 +21,8 @@ use integration_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::clients::{Clients, LINES, line};
-use crate::history::{History, What};
+use crate::clients::{Clients, LOAD_QUEUES, load_queue};
+use crate::history::{EventKind, History};
 use crate::invariants::{confirmed_is_not_lost, order_is_kept};
 use crate::local_cluster::{NODES, others};
 
@@ -155,7 +155,7 @@ impl Cluster {
     fn declare(&self) {
         let channel = self.node(1).channel();
         let named = ["backlog", "in", "out", "dead"].map(str::to_owned);
-        for queue in (0..LINES).map(line).chain(named) {
+        for queue in (0..LOAD_QUEUES).map(load_queue).chain(named) {
             channel.declare(&QueueSpec::quorum(&queue));
         }
         let rejecting = QueueSpec::quorum("rejecting")
@@ -238,12 +238,12 @@ impl Cluster {
     /// Waits until every queue of the load confirms a further publish through each running node.
     fn expect_load_confirmed(&self, running: &[u64]) {
         let since = Instant::now();
-        let pairs = |node: &u64| Vec::from_iter((0..LINES).map(|queue| (*node, queue)));
+        let pairs = |node: &u64| Vec::from_iter((0..LOAD_QUEUES).map(|queue| (*node, queue)));
         let expected = BTreeSet::from_iter(running.iter().flat_map(pairs));
         expect_after(RECOVERY, "confirms by node and queue", &expected, || {
             let events = self.history.events().into_iter();
             events
-                .filter(|event| event.at > since && event.what == What::Confirmed)
+                .filter(|event| event.at > since && event.kind == EventKind::Confirmed)
                 .filter(|event| running.contains(&event.node))
                 .map(|event| (event.node, event.id.queue))
                 .collect::<BTreeSet<_>>()

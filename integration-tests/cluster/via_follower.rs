@@ -1,5 +1,5 @@
-//! Clients of a node that does not lead their queue, where the link in between could make a difference. Most of that is
-//! tried by the conformance tests, which run through such a node as well.
+//! Cases where the link between a client's node and the queue's leader could change the result. The
+//! conformance tests cover most others, because they also run through a follower.
 
 use integration_tests::request::queue_delete_if_empty;
 use integration_tests::stream::start_reading;
@@ -10,17 +10,17 @@ use serde_json::json;
 use crate::local_cluster::{TestCluster, name_of, others};
 
 /// A channel on the leader of a new queue, and one on a follower.
-fn at_both(cluster: &TestCluster, queue: &str) -> (Channel, Channel) {
+fn leader_and_follower(cluster: &TestCluster, queue: &str) -> (Channel, Channel) {
     cluster.channel(1).declare(&QueueSpec::quorum(queue));
     let leader = cluster.leader(queue, 1);
     (cluster.channel(leader), cluster.channel(others(leader)[0]))
 }
 
 #[test]
-fn what_is_on_the_link_when_a_consumer_is_cancelled_is_not_lost() {
+fn deliveries_in_flight_to_a_cancelled_consumer_are_not_lost() {
     const MESSAGES: u64 = 5_000;
     let cluster = TestCluster::start();
-    let (leading, following) = at_both(&cluster, "q");
+    let (leading, following) = leader_and_follower(&cluster, "q");
     leading.publish_at_once(&vec![
         Publication::to_queue("q", [0; 1_000]);
         MESSAGES as usize
@@ -37,11 +37,12 @@ fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty()
     for round in 0..30 {
         let queue = format!("q{round}");
         let (leading, following) = (cluster.channel(1), cluster.channel(2));
-        // It confirms faster than anything is committed.
+        // A classic queue confirms faster than the deletion is committed.
         leading.declare(&QueueSpec::durable(&queue));
         leading.confirm_select();
         following.send(&queue_delete_if_empty(&queue));
-        // Ever later, so that some come between the look and the deletion.
+        // Vary the delay, so that some publishes arrive between the check for messages and the
+        // deletion.
         (0..round % 6).for_each(|_| leading.sync());
         let is_confirmed =
             leading.publish_confirmed(&Publication::to_queue(&queue, "m").mandatory());
@@ -59,7 +60,7 @@ fn nothing_is_confirmed_into_a_queue_that_another_node_deletes_for_being_empty()
 #[test]
 fn the_tag_of_a_consumer_whose_queue_was_deleted_is_free_on_any_node() {
     let cluster = TestCluster::start();
-    let (leading, following) = at_both(&cluster, "q");
+    let (leading, following) = leader_and_follower(&cluster, "q");
     for _ in 0..2 {
         leading.declare(&QueueSpec::quorum("q"));
         let tags =
@@ -72,7 +73,7 @@ fn the_tag_of_a_consumer_whose_queue_was_deleted_is_free_on_any_node() {
 #[test]
 fn an_ack_in_an_open_transaction_outlives_the_leader() {
     let cluster = TestCluster::start();
-    let (leading, following) = at_both(&cluster, "q");
+    let (leading, following) = leader_and_follower(&cluster, "q");
     leading.put("q", "m");
     following.call(&Method::new("tx.select", vec![]));
     following.ack(&following.get_soon("q"));
@@ -85,9 +86,9 @@ fn an_ack_in_an_open_transaction_outlives_the_leader() {
 }
 
 #[test]
-fn messages_are_looked_at_and_moved_through_any_node() {
+fn messages_are_browsed_and_moved_through_any_node() {
     let cluster = TestCluster::start();
-    let (leading, following) = at_both(&cluster, "q");
+    let (leading, following) = leader_and_follower(&cluster, "q");
     leading.declare(&QueueSpec::durable("target"));
     leading.put_all("q", ["held", "a", "b"]);
     following.prefetch(1);

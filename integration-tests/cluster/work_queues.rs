@@ -96,7 +96,7 @@ fn flush_journal(channel: &Channel, spec: fn(&str) -> QueueSpec) {
 }
 
 #[test]
-fn a_standalone_node_restores_them_from_its_journal_and_from_its_checkpoints() {
+fn a_standalone_node_restores_work_queues_from_its_journal_and_checkpoints() {
     for (spec, flushes) in [
         (QueueSpec::quorum as fn(&str) -> QueueSpec, 0),
         (QueueSpec::quorum, 2),
@@ -119,7 +119,7 @@ fn a_standalone_node_restores_them_from_its_journal_and_from_its_checkpoints() {
 }
 
 #[test]
-fn a_member_that_caught_up_from_a_snapshot_leads_with_them_after_a_crash() {
+fn a_member_rebuilt_from_a_snapshot_keeps_work_queue_state_after_a_crash() {
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
     let names = || ["times", "keys", "groups"].into_iter().map(str::to_owned);
     let channel = confirming(cluster.channel(1));
@@ -172,7 +172,7 @@ fn a_key_outlives_its_segment_file_unless_its_message_was_discarded() {
 }
 
 #[test]
-fn an_update_keeps_its_place_and_a_replaced_delivery_stays_away_after_a_crash() {
+fn an_update_keeps_its_place_and_a_replaced_delivery_stays_removed_after_a_crash() {
     let mut broker = BrokerProcess::start_with(&SMALL);
     let channel = confirming(broker.channel());
     channel.declare(
@@ -211,7 +211,7 @@ fn a_scheduled_message_fails_if_empty_and_is_ready_as_a_dead_letter() {
 }
 
 #[test]
-fn a_backup_holds_them() {
+fn a_backup_restores_work_queue_state() {
     let mut broker = BrokerProcess::start_with(&SMALL);
     let channel = confirming(broker.channel());
     prepare(&channel, QueueSpec::quorum);
@@ -226,7 +226,7 @@ fn a_backup_holds_them() {
 }
 
 #[test]
-fn they_outlive_the_leader() {
+fn work_queue_state_survives_a_failover() {
     let mut cluster = TestCluster::start();
     prepare(&confirming(cluster.channel(1)), QueueSpec::quorum);
     let names = || ["times", "keys", "groups"].into_iter().map(str::to_owned);
