@@ -1,5 +1,5 @@
-//! A broker whose alarms of memory and of disk, and a part of the memory that is full, come and go by
-//! turns while clients work.
+//! A broker that cycles through a memory alarm, a disk alarm and an exhausted vhost memory limit
+//! while clients work.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -13,31 +13,31 @@ use integration_tests::http::Http;
 use integration_tests::{BrokerProcess, SettingsFile, own_broker};
 use serde_json::{Value, json};
 
-/// Time of an alarm, and between two.
-const PULSE: Duration = Duration::from_millis(700);
+/// How long each phase lasts.
+const PHASE_DURATION: Duration = Duration::from_millis(700);
 
-/// Rounds of scenarios within which every alarm must come.
+/// The most rounds of scenarios that may be needed to see every alarm.
 const ROUNDS_MAX: usize = 200;
 
-/// Runs a client's scenarios, each time with new names for its queues, until it met all alarms.
+/// Repeats a client's scenarios, each time with new queue names, until every alarm has occurred.
 #[track_caller]
-pub(crate) fn live_through(prefix: &str, stories: impl Fn(SocketAddr, &dyn Fn() -> String)) {
+pub(crate) fn repeat_scenarios(prefix: &str, scenarios: impl Fn(SocketAddr, &dyn Fn() -> String)) {
     let named = Cell::new(0);
-    until_all_were_there(|address| {
-        stories(address, &|| {
+    repeat_until_all_seen(|address| {
+        scenarios(address, &|| {
             named.set(named.get() + 1);
             format!("{prefix}.{}", named.get())
         });
     });
 }
 
-/// Has a client work at a broker whose alarms come and go, again and again until it met all of them.
+/// Repeats `work` against such a broker until every alarm has occurred.
 #[track_caller]
-pub(crate) fn until_all_were_there(mut work: impl FnMut(SocketAddr)) {
+pub(crate) fn repeat_until_all_seen(mut work: impl FnMut(SocketAddr)) {
     own_broker(|| {
         let alarms = Alarms::start();
         for _ in 0..ROUNDS_MAX {
-            if alarms.all_were_there() {
+            if alarms.all_seen() {
                 break;
             }
             work(alarms.address());
@@ -46,34 +46,34 @@ pub(crate) fn until_all_were_there(mut work: impl FnMut(SocketAddr)) {
     });
 }
 
-/// What happens by turns.
+/// One step of the cycle.
 #[derive(Clone, Copy)]
-enum Turn {
-    /// Other settings.
+enum Phase {
+    /// Replaces the settings file with this text.
     Settings(&'static str),
-    /// The publishers of the vhost have so many bytes of memory; -1 is no limit.
+    /// Sets the vhost's `max-memory` limit in bytes; -1 is no limit.
     Memory(i64),
 }
 
-const TURNS: [Turn; 6] = [
-    Turn::Settings("memory: {high_watermark: 0}"),
-    Turn::Settings(""),
-    Turn::Settings("disk: {free_limit: 1000TiB}"),
-    Turn::Settings(""),
-    Turn::Memory(1),
-    Turn::Memory(-1),
+const PHASES: [Phase; 6] = [
+    Phase::Settings("memory: {high_watermark: 0}"),
+    Phase::Settings(""),
+    Phase::Settings("disk: {free_limit: 1000TiB}"),
+    Phase::Settings(""),
+    Phase::Memory(1),
+    Phase::Memory(-1),
 ];
 
-/// See the module.
+/// The broker, and the thread that raises and clears its alarms.
 struct Alarms {
     broker: BrokerProcess,
     end: Sender<()>,
-    all_were_there: Arc<AtomicBool>,
-    /// Answers whether a channel was held for the memory of its queue.
-    pulses: JoinHandle<bool>,
+    all_seen: Arc<AtomicBool>,
+    /// Returns whether a channel was blocked by the memory limit.
+    cycle_thread: JoinHandle<bool>,
 }
 
-/// Whether some channel is held for memory.
+/// Whether any channel is blocked by the memory limit.
 fn is_held_for_memory(http: Http) -> bool {
     let channels = http.get("/api/channels");
     let channels = channels.as_array().into_iter().flatten();
@@ -91,32 +91,32 @@ impl Alarms {
         let management = broker.management().expect("The HTTP API is served.");
         let http = Http::new(management);
         let (end, ended) = mpsc::channel();
-        let all_were_there = Arc::new(AtomicBool::new(false));
-        let all_there = all_were_there.clone();
-        let pulses = std::thread::spawn(move || {
+        let all_seen = Arc::new(AtomicBool::new(false));
+        let shared_all_seen = all_seen.clone();
+        let cycle_thread = std::thread::spawn(move || {
             let mut held_for_memory = false;
-            for (number, turn) in (1..).zip(TURNS.into_iter().cycle()) {
-                match turn {
-                    Turn::Settings(text) => settings.write(text),
-                    Turn::Memory(bytes) => {
+            for (number, phase) in (1..).zip(PHASES.into_iter().cycle()) {
+                match phase {
+                    Phase::Settings(text) => settings.write(text),
+                    Phase::Memory(bytes) => {
                         let limit = json!({"value": bytes});
                         http.put("/api/vhost-limits/%2F/max-memory", &limit);
                     }
                 }
                 // A test that failed has dropped the sender.
-                if ended.recv_timeout(PULSE) != Err(RecvTimeoutError::Timeout) {
+                if ended.recv_timeout(PHASE_DURATION) != Err(RecvTimeoutError::Timeout) {
                     return held_for_memory;
                 }
                 held_for_memory |= is_held_for_memory(http);
-                all_there.store(number >= TURNS.len() && held_for_memory, Ordering::Release);
+                shared_all_seen.store(number >= PHASES.len() && held_for_memory, Ordering::Release);
             }
             held_for_memory
         });
         Alarms {
             broker,
             end,
-            all_were_there,
-            pulses,
+            all_seen,
+            cycle_thread,
         }
     }
 
@@ -124,16 +124,16 @@ impl Alarms {
         self.broker.address()
     }
 
-    /// Whether clients have met all of them.
-    fn all_were_there(&self) -> bool {
-        self.all_were_there.load(Ordering::Acquire)
+    /// Whether every alarm has occurred.
+    fn all_seen(&self) -> bool {
+        self.all_seen.load(Ordering::Acquire)
     }
 
-    /// All of them must have been there.
+    /// Stops the cycle and asserts that every alarm has occurred.
     #[track_caller]
     fn end(self) {
-        self.end.send(()).expect("The pulses go on until now.");
-        let held_for_memory = self.pulses.join().expect("Settings can be written.");
+        self.end.send(()).expect("The cycle is still running.");
+        let held_for_memory = self.cycle_thread.join().expect("Settings can be written.");
         let log = self.broker.stderr_tail();
         for alarm in ["memory alarm", "disk alarm"] {
             assert!(log.contains(alarm), "there was no {alarm}:\n{log}");

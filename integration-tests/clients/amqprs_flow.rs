@@ -1,5 +1,5 @@
-//! amqprs at overfull queues and through alarms, on connections that only publish and on shared ones:
-//! it says that it goes on when it is asked to pause, and must lose nothing.
+//! amqprs with overfull queues and alarms, on publish-only and shared connections. When asked to
+//! pause, it replies that it will continue. It must lose nothing.
 
 use std::net::SocketAddr;
 
@@ -26,16 +26,16 @@ const PREFETCH: u16 = 10;
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// What the broker has said of a channel.
+/// The events that a channel has received.
 #[derive(Clone, Copy, Debug, Default)]
 struct Events {
-    /// Up to which publish it has acked.
+    /// The highest confirmed sequence number.
     acked: u64,
     /// It has nacked, returned, cancelled or closed something.
     failed: bool,
 }
 
-/// Keeps what the broker says of a channel.
+/// Records a channel's events.
 struct Callback(watch::Sender<Events>);
 
 impl Callback {
@@ -57,7 +57,7 @@ impl ChannelCallback for Callback {
     }
 
     async fn flow(&mut self, _: &Channel, active: bool) -> Result<bool> {
-        // It is never sent one.
+        // The broker must never send `channel.flow` to this client.
         self.failed();
         Ok(active)
     }
@@ -198,15 +198,15 @@ async fn run_scenario(
         .queue_delete(QueueDeleteArguments::new(&queue))
         .await?;
     if !shared {
-        leave(other).await;
+        disconnect(other).await;
     }
-    leave(connection).await;
+    disconnect(connection).await;
     Ok(())
 }
 
-/// Closes a connection. amqprs gives its own close up when another frame, as `connection.unblocked`,
-/// crosses it: it takes itself for closed from the start.
-async fn leave(connection: Connection) {
+/// Closes a connection. amqprs treats it as closed at once, and reports an error if another frame,
+/// such as `connection.unblocked`, arrives before `close-ok`.
+async fn disconnect(connection: Connection) {
     if let Err(error) = connection.close().await {
         assert!(
             matches!(
@@ -225,12 +225,12 @@ fn run_scenarios(address: SocketAddr, name: impl Fn() -> String) {
 }
 
 #[test]
-fn an_overfull_queue_costs_amqprs_neither_connection_nor_consumer() {
+fn amqprs_keeps_its_connection_and_consumer_at_an_overfull_queue() {
     let ctx = TestContext::shared();
     run_scenarios(ctx.address(), || ctx.name("amqprs.flow"));
 }
 
 #[test]
-fn alarms_of_memory_and_disk_cost_amqprs_neither_connection_nor_consumer() {
-    alarms::live_through("amqprs.flow", |address, name| run_scenarios(address, name));
+fn amqprs_keeps_its_connection_and_consumer_during_alarms() {
+    alarms::repeat_scenarios("amqprs.flow", |address, name| run_scenarios(address, name));
 }

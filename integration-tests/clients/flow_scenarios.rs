@@ -1,16 +1,16 @@
-//! What a client in Rust lives through at a queue that holds publishers: with and without confirms,
-//! on own connections and on a shared one. Must not know any client library.
+//! Runs a Rust client's flow-control scenario with and without confirms, on separate connections
+//! and on a shared one. It is independent of the client library.
 
 use std::fmt::Debug;
 
 use integration_tests::connection::TIMEOUT;
 
-/// Runs the scenario of a queue, of confirms or none, and of one connection or two, in all its forms.
-pub(crate) fn run_all<Scenario, Fault: Debug>(
+/// Calls `scenario(queue, confirm, shared)` for all four combinations.
+pub(crate) fn run_all<Scenario, Error: Debug>(
     name: impl Fn() -> String,
     scenario: impl Fn(String, bool, bool) -> Scenario,
 ) where
-    Scenario: Future<Output = Result<(), Fault>>,
+    Scenario: Future<Output = Result<(), Error>>,
 {
     let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
     runtime.block_on(async {
@@ -20,7 +20,7 @@ pub(crate) fn run_all<Scenario, Fault: Debug>(
                 tokio::time::timeout(2 * TIMEOUT, scenario)
                     .await
                     .expect("The scenario must end in time.")
-                    .expect("The broker must do as asked.");
+                    .expect("Every AMQP call must succeed.");
             }
         }
     });

@@ -37,7 +37,7 @@ fn changed_keys_and_definitions_are_listed_until_the_restart() {
 #[test]
 fn unknown_chart_values_are_one_problem() {
     let arguments = "-rabbit helm_values.image.tga unknown helm_values.replicaCont unknown";
-    let broker = BrokerProcess::start_in(&[], &[("RABBITMQ_SERVER_START_ARGS", arguments)]);
+    let broker = BrokerProcess::start_with_env(&[], &[("RABBITMQ_SERVER_START_ARGS", arguments)]);
     expect_causes(&broker, "unknown-chart-values", &["image.tga, replicaCont"]);
     let diagnosis = broker.http().get("/api/diagnosis").to_string();
     assert!(

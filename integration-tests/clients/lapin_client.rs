@@ -19,8 +19,8 @@ use crate::lapin_calls::{
     table,
 };
 
-/// The two types that keep messages.
-const BOTH: [&str; 2] = ["classic", "quorum"];
+/// The queue types under test.
+const QUEUE_TYPES: [&str; 2] = ["classic", "quorum"];
 
 /// A connection and a channel in confirm mode.
 struct Client {
@@ -29,7 +29,7 @@ struct Client {
     channel: Channel,
 }
 
-/// Runs a test on a runtime of its own, with an end.
+/// Runs a test on its own runtime, with a timeout.
 #[track_caller]
 fn with_client<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Client) -> F) {
     let runtime = tokio::runtime::Runtime::new().expect("A runtime needs threads only.");
@@ -47,7 +47,7 @@ fn with_client<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Client) 
         let outcome = tokio::time::timeout(TIMEOUT, whole).await;
         outcome
             .expect("The test must end in time.")
-            .expect("The broker must do as asked.");
+            .expect("Every AMQP call must succeed.");
     });
 }
 
@@ -138,7 +138,7 @@ fn a_wrong_password_is_refused() {
 #[test]
 fn queues_are_declared_counted_purged_and_deleted() {
     with_client(|client| async move {
-        for kind in BOTH {
+        for kind in QUEUE_TYPES {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a", "b"]).await?;
             let options = QueueDeclareOptions {
@@ -234,7 +234,7 @@ fn a_mandatory_message_without_a_route_is_returned_with_its_confirm() {
             .publish("", &client.ctx.name("nowhere"), b"lost")
             .await?;
         let Confirmation::Ack(Some(returned)) = confirmed else {
-            panic!("expected an ack with the message; came {confirmed:?}");
+            panic!("expected an ack with the message; got {confirmed:?}");
         };
         assert_eq!(
             (returned.reply_code, text(&returned.delivery.data)),
@@ -247,7 +247,7 @@ fn a_mandatory_message_without_a_route_is_returned_with_its_confirm() {
 #[test]
 fn a_thousand_publishes_in_flight_are_confirmed() {
     with_client(|client| async move {
-        for kind in BOTH {
+        for kind in QUEUE_TYPES {
             let queue = client.queue(kind).await?;
             let mut confirms = Vec::new();
             for n in 0..1000u32 {
@@ -272,13 +272,16 @@ fn a_thousand_publishes_in_flight_are_confirmed() {
 #[test]
 fn consumers_nack_reject_recover_and_ack() {
     with_client(|client| async move {
-        for kind in BOTH {
+        for kind in QUEUE_TYPES {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a"]).await?;
             let mut consumer = consume_with_prefetch(&client.channel, queue.as_str(), 1).await?;
             let mut flags = Vec::new();
             for step in 0..4 {
-                let delivery = consumer.next().await.expect("The consumer must go on.")?;
+                let delivery = consumer
+                    .next()
+                    .await
+                    .expect("The consumer must stay active.")?;
                 flags.push(delivery.redelivered);
                 match step {
                     0 => {
@@ -319,19 +322,28 @@ fn consumers_nack_reject_recover_and_ack() {
 #[test]
 fn prefetch_holds_deliveries_back() {
     with_client(|client| async move {
-        for kind in BOTH {
+        for kind in QUEUE_TYPES {
             let queue = client.queue(kind).await?;
             client.fill(&queue, &["a", "b", "c"]).await?;
             let mut consumer = consume_with_prefetch(&client.channel, queue.as_str(), 2).await?;
-            let first = consumer.next().await.expect("The consumer must go on.")?;
-            consumer.next().await.expect("The consumer must go on.")?;
+            let first = consumer
+                .next()
+                .await
+                .expect("The consumer must stay active.")?;
+            consumer
+                .next()
+                .await
+                .expect("The consumer must stay active.")?;
             let quiet = tokio::time::timeout(Duration::from_millis(300), consumer.next()).await;
             assert!(
                 quiet.is_err(),
-                "{kind}: expected no third delivery; came {quiet:?}"
+                "{kind}: expected no third delivery; got {quiet:?}"
             );
             first.ack(BasicAckOptions::default()).await?;
-            let third = consumer.next().await.expect("The consumer must go on.")?;
+            let third = consumer
+                .next()
+                .await
+                .expect("The consumer must stay active.")?;
             assert_eq!(text(&third.data), "c", "{kind}");
             client.delete(&queue).await?;
         }
@@ -347,7 +359,7 @@ fn a_missing_queue_is_an_error_of_the_channel_only() {
             .channel
             .basic_get(missing, BasicGetOptions::default())
             .await;
-        assert!(got.is_err(), "expected an error; came {got:?}");
+        assert!(got.is_err(), "expected an error; got {got:?}");
         let other = client.connection.create_channel().await?;
         other.basic_qos(1, BasicQosOptions::default()).await
     });

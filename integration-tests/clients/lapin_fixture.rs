@@ -1,5 +1,4 @@
-//! A broker of a test's own and lapin as an application uses it, with kill -9 and a new start when
-//! the test wants one.
+//! A broker for one test with a lapin connection to it. The test can kill and restart the broker.
 
 use std::future::Future;
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,8 +14,8 @@ use serde_json::Value as Json;
 
 use crate::lapin_calls::{bind, declare_exchange, declare_queue, open, publish, table, text};
 
-/// Nobody waits until the end of a delivery is written; by then it is, many times over.
-const WRITTEN_AFTER: Duration = Duration::from_millis(200);
+/// Acks and nacks are logged asynchronously. This is many times longer than that takes.
+const SETTLE_FLUSH_DELAY: Duration = Duration::from_millis(200);
 
 /// A broker of the test's own and a connection to it.
 pub(crate) struct Fixture {
@@ -25,7 +24,7 @@ pub(crate) struct Fixture {
     pub(crate) channel: Channel,
 }
 
-/// Runs a test on a runtime of its own, with an end.
+/// Runs a test on its own runtime, with a timeout.
 #[track_caller]
 pub(crate) fn with_broker<F: Future<Output = lapin::Result<()>>>(test: impl FnOnce(Fixture) -> F) {
     own_broker(|| {
@@ -44,7 +43,7 @@ pub(crate) fn with_broker<F: Future<Output = lapin::Result<()>>>(test: impl FnOn
             let outcome = tokio::time::timeout(3 * TIMEOUT, whole).await;
             outcome
                 .expect("The test must end in time.")
-                .expect("The broker must do as asked.");
+                .expect("Every AMQP call must succeed.");
         });
     });
 }
@@ -61,9 +60,9 @@ pub(crate) fn header(delivery: &Delivery, name: &str) -> Option<String> {
 }
 
 impl Fixture {
-    /// Ends the broker as a power cut would, starts it again and connects.
+    /// Kills the broker, restarts it and reconnects.
     pub(crate) async fn crash(&mut self) -> lapin::Result<()> {
-        tokio::time::sleep(WRITTEN_AFTER).await;
+        tokio::time::sleep(SETTLE_FLUSH_DELAY).await;
         self.broker.kill9();
         self.broker.restart();
         (self.connection, self.channel) = open(self.broker.address()).await?;
@@ -100,7 +99,7 @@ impl Fixture {
         bind(&self.channel, queue, exchange, "k").await
     }
 
-    /// Publishes and waits for the confirm; answers whether it was an ack.
+    /// Publishes, waits for the confirm, and returns whether it was an ack.
     pub(crate) async fn publish(
         &self,
         exchange: &str,
@@ -180,7 +179,7 @@ pub(crate) fn body(delivery: &Delivery) -> String {
     String::from_utf8_lossy(&delivery.data).into_owned()
 }
 
-pub(crate) fn back() -> BasicNackOptions {
+pub(crate) fn with_requeue() -> BasicNackOptions {
     BasicNackOptions {
         requeue: true,
         ..BasicNackOptions::default()

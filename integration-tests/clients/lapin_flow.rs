@@ -1,5 +1,5 @@
-//! lapin and overfull queues, on connections that only publish and on shared ones: its consumer
-//! must live, and neither channel.flow nor connection.blocked may stop its acks.
+//! lapin with overfull queues, on publish-only and shared connections. Its consumer must keep
+//! working, and neither `channel.flow` nor `connection.blocked` may stop its acks.
 
 use std::net::SocketAddr;
 
@@ -101,12 +101,12 @@ fn run_scenarios(address: SocketAddr, name: impl Fn() -> String) {
 }
 
 #[test]
-fn an_overfull_queue_costs_lapin_neither_connection_nor_consumer() {
+fn lapin_keeps_its_connection_and_consumer_at_an_overfull_queue() {
     let ctx = TestContext::shared();
     run_scenarios(ctx.address(), || ctx.name("lapin.flow"));
 }
 
 #[test]
-fn alarms_of_memory_and_disk_cost_lapin_neither_connection_nor_consumer() {
-    alarms::live_through("lapin.flow", |address, name| run_scenarios(address, name));
+fn lapin_keeps_its_connection_and_consumer_during_alarms() {
+    alarms::repeat_scenarios("lapin.flow", |address, name| run_scenarios(address, name));
 }

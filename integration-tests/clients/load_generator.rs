@@ -1,10 +1,10 @@
-//! The load tool as a user runs it: what it counts, what it finds, and that it leaves nothing behind.
-//! Faults that no real broker commits are planted in the tool's own tests.
+//! Runs `sluicemq-perf` as a user would, and checks its counts, its verification and its cleanup.
+//! The tool's own tests inject the faults that a real broker does not produce.
 
 use std::process::{Command, Output};
 
 use integration_tests::request::queue_declare;
-use integration_tests::{QueueSpec, TestContext, programs, say};
+use integration_tests::{QueueSpec, TestContext, print_note, programs};
 use serde_json::Value as Json;
 
 /// Runs the tool against the broker under test.
@@ -19,23 +19,23 @@ fn perf(ctx: &TestContext, words: &[&str]) -> Output {
         .expect("The program was built.")
 }
 
-/// Runs a verified load on a queue of the test's own; answers the exit code and the report.
+/// Runs a load with `--verify`, and returns the exit code and the report.
 #[track_caller]
 fn verified(ctx: &TestContext, queue: &str, flags: &str) -> (Option<i32>, Json) {
     let mut words = vec!["run", "--queue", queue, "--verify", "--json"];
     words.extend(flags.split_whitespace());
     let output = perf(ctx, &words);
     let report = serde_json::from_slice(&output.stdout);
-    let report = report.unwrap_or_else(|fault| {
-        let said = String::from_utf8_lossy(&output.stderr);
-        panic!("expected one JSON object; came {fault}, and on standard error:\n{said}")
+    let report = report.unwrap_or_else(|error| {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        panic!("expected one JSON object; got {error}, and on standard error:\n{stderr}")
     });
     (output.status.code(), report)
 }
 
-/// Expects that a load arrives whole, and that nothing of it stays on the broker.
+/// Checks that every message arrives intact, and that the tool deletes its queue.
 #[track_caller]
-fn arrives_whole(flags: &str, messages: u64, copies: u64) -> Json {
+fn expect_all_delivered(flags: &str, messages: u64, copies: u64) -> Json {
     let ctx = TestContext::shared();
     let queue = ctx.name("load");
     let (code, report) = verified(&ctx, &queue, flags);
@@ -54,13 +54,13 @@ fn arrives_whole(flags: &str, messages: u64, copies: u64) -> Json {
 }
 
 #[test]
-fn confirmed_loads_arrive_whole_on_both_queue_types() {
+fn confirmed_loads_are_fully_delivered_on_both_queue_types() {
     for queue_type in ["classic", "quorum"] {
         let flags = format!(
             "--queue-type {queue_type} --persistent --messages 5000 --size 16..3000 \
              --confirm-window 100 --ack-every 10 --prefetch 100 --write-batch 8"
         );
-        let report = arrives_whole(&flags, 5_000, 1);
+        let report = expect_all_delivered(&flags, 5_000, 1);
         assert_eq!(report["confirmed"], 5_000);
         for name in ["publish_rate", "confirm_rate", "consume_rate"] {
             let rate = report[name].as_f64();
@@ -76,7 +76,7 @@ fn confirmed_loads_arrive_whole_on_both_queue_types() {
 }
 
 #[test]
-fn every_way_to_publish_and_to_consume_arrives_whole() {
+fn every_publish_and_consume_mode_delivers_all_messages() {
     for flags in [
         "--messages 3000 --ack-every 0 --write-batch 64 --size 16",
         "--messages 300 --confirm-per-publish --persistent",
@@ -90,12 +90,12 @@ fn every_way_to_publish_and_to_consume_arrives_whole() {
     ] {
         let messages = flags.split_whitespace().nth(1);
         let messages = messages.and_then(|number| number.parse().ok());
-        arrives_whole(flags, messages.expect("The number comes second."), 1);
+        expect_all_delivered(flags, messages.expect("The number comes second."), 1);
     }
 }
 
 #[test]
-fn a_fan_out_arrives_whole_in_every_queue() {
+fn a_fanout_delivers_all_messages_to_every_queue() {
     let ctx = TestContext::shared();
     let exchange = ctx.name("load-fan");
     let queue = format!("{}-%d", ctx.name("load-fan"));
@@ -112,12 +112,12 @@ fn a_fan_out_arrives_whole_in_every_queue() {
 }
 
 #[test]
-fn messages_sent_back_are_redelivered_and_kept_in_the_end() {
+fn requeued_messages_are_redelivered_and_then_acked() {
     for queue_type in ["classic", "quorum"] {
         let flags = format!(
             "--queue-type {queue_type} --messages 1000 --confirm-window 50 --requeue-every 2"
         );
-        let report = arrives_whole(&flags, 1_000, 1);
+        let report = expect_all_delivered(&flags, 1_000, 1);
         assert_eq!(report["requeued"], 500, "{queue_type}");
         assert_eq!(report["redelivered"], 500, "{queue_type}");
     }
@@ -139,7 +139,7 @@ fn messages_that_a_full_queue_drops_are_found_as_lost() {
 }
 
 #[test]
-fn messages_that_a_full_queue_refuses_are_not_missed() {
+fn messages_that_a_full_queue_refuses_do_not_count_as_lost() {
     let ctx = TestContext::shared();
     let queue = ctx.name("load-refusing");
     let flags = "--queue-args {\"x-max-length\":10,\"x-overflow\":\"reject-publish\"} \
@@ -169,7 +169,7 @@ fn an_existing_queue_is_used_as_it_is_and_stays() {
 }
 
 #[test]
-fn what_the_broker_refuses_is_quoted_and_fails() {
+fn a_broker_error_is_printed_and_fails_the_run() {
     let ctx = TestContext::shared();
     let queue = ctx.name("load-refused");
     let bad = "{\"x-max-length\":-1}";
@@ -185,20 +185,20 @@ fn what_the_broker_refuses_is_quoted_and_fails() {
             "1",
         ],
     );
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("406 PRECONDITION_FAILED"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{stderr}");
+    assert!(stderr.contains("406 PRECONDITION_FAILED"), "{stderr}");
 }
 
 #[test]
-fn a_short_soak_keeps_every_promise() {
+fn a_short_soak_passes_without_loss() {
     let ctx = TestContext::shared();
     for queue_type in ["classic", "quorum"] {
         let words = ["soak", "--time", "4", "--queue-type", queue_type, "--json"];
         let output = perf(&ctx, &words);
         let report: Json = serde_json::from_slice(&output.stdout)
-            .unwrap_or_else(|fault| panic!("expected one JSON object; came {fault}"));
-        say(&format!(
+            .unwrap_or_else(|error| panic!("expected one JSON object; got {error}"));
+        print_note(&format!(
             "soak of a {queue_type} queue: seed {}",
             report["seed"]
         ));

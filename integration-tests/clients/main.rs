@@ -1,5 +1,5 @@
-//! Clients that people use, unmodified, against the broker: those of Python and Node as scripts, lapin here.
-//! Knows where `integration-tests/run` puts the scripts' packages.
+//! Tests with unmodified client libraries: Python and Node.js as scripts, and Rust ones directly.
+//! `integration-tests/run` installs the scripts' packages.
 
 mod alarms;
 mod amqprs_flow;

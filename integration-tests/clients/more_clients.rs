@@ -1,6 +1,6 @@
-//! Clients of further languages, as Debian has them, at overfull queues and through alarms. They
-//! need packages that not every machine can have, so that a step of their own runs them:
-//! `integration-tests/run --only more-clients`.
+//! Debian's client libraries for other languages, with overfull queues and alarms. Their packages
+//! are not available on every machine, so they have their own step: `integration-tests/run --only
+//! more-clients`.
 
 use std::path::Path;
 use std::process::Command;
@@ -48,13 +48,13 @@ fn c() -> Command {
     Command::new(tool("more/c_client"))
 }
 
-macro_rules! lives {
+macro_rules! flow_tests {
     ($($name:ident $alarms:ident $command:ident)*) => {$(
         #[test]
         #[ignore = "needs `integration-tests/clients/more/setup` and the packages that it names"]
         fn $name() {
             let mut command = $command();
-            // While its consumer drains the queue, a shared connection never rests for longer.
+            // A shared connection must not stall for longer while its consumer drains the queue.
             command.env("MESSAGES", "3000").env("GAP_MAX_MS", "1000");
             run(command);
         }
@@ -67,7 +67,7 @@ macro_rules! lives {
     )*};
 }
 
-lives! {
+flow_tests! {
     java_lives_through_overfull_queues java_lives_through_alarms java
     go_lives_through_overfull_queues go_lives_through_alarms go
     bunny_lives_through_overfull_queues bunny_lives_through_alarms ruby

@@ -1,5 +1,5 @@
-//! What quorum queues do with consumers as applications of lapin meet it: deadlines that pass, who
-//! is served first, what is refused; with kill -9 and a new start in the middle.
+//! Consumers of quorum queues, through lapin: consumer timeouts, priorities and refused
+//! declarations. Each test includes kill -9 and a restart.
 
 use std::time::Duration;
 
@@ -11,10 +11,13 @@ use lapin::{BasicProperties, Consumer};
 use test_kit::wait::until;
 
 use crate::lapin_calls::{consume, table, text};
-use crate::lapin_fixture::{Fixture, back, body, header, with_broker};
+use crate::lapin_fixture::{Fixture, body, header, with_broker, with_requeue};
 
 async fn next(consumer: &mut Consumer) -> lapin::Result<Delivery> {
-    consumer.next().await.expect("the consumer must go on")
+    consumer
+        .next()
+        .await
+        .expect("the consumer must stay active")
 }
 
 fn timeout(action: &str, after_ms: i32) -> [(&str, AMQPValue); 2] {
@@ -25,7 +28,7 @@ fn timeout(action: &str, after_ms: i32) -> [(&str, AMQPValue); 2] {
 }
 
 #[test]
-fn a_late_consumer_is_cancelled_and_really_gone() {
+fn the_cancel_action_removes_a_consumer_that_timed_out() {
     with_broker(|mut fixture| async move {
         fixture.declare("q", &timeout("cancel", 300)).await?;
         fixture.fill("q", &["a"]).await?;
@@ -35,9 +38,9 @@ fn a_late_consumer_is_cancelled_and_really_gone() {
         assert!(consumer.next().await.is_none(), "a cancel ends the stream");
         assert_eq!(fixture.queue("q")["consumers"], 0);
         late.acker.ack(BasicAckOptions::default()).await?;
-        // The tag is free, and the channel goes on.
-        let patient = table(&[("x-consumer-timeout", AMQPValue::LongInt(3_600_000))]);
-        let mut again = consume(&slow, "q", "slow", patient).await?;
+        // The consumer tag can be reused, and the channel is still open.
+        let long_timeout = table(&[("x-consumer-timeout", AMQPValue::LongInt(3_600_000))]);
+        let mut again = consume(&slow, "q", "slow", long_timeout).await?;
         let delivery = next(&mut again).await?;
         assert_eq!((body(&delivery), delivery.redelivered), ("a".into(), true));
         assert_eq!(fixture.queue("q")["late_settles"], 1);
@@ -53,7 +56,7 @@ fn a_late_consumer_is_cancelled_and_really_gone() {
 }
 
 #[test]
-fn only_the_late_delivery_goes_back_and_its_late_ack_settles_nothing() {
+fn the_return_action_requeues_the_delivery_and_ignores_its_late_ack() {
     with_broker(|mut fixture| async move {
         fixture.declare("q", &timeout("return", 300)).await?;
         fixture.fill("q", &["a"]).await?;
@@ -74,7 +77,7 @@ fn only_the_late_delivery_goes_back_and_its_late_ack_settles_nothing() {
 }
 
 #[test]
-fn a_consumer_pushes_the_deadline_of_its_delivery_back() {
+fn a_consumer_can_extend_the_deadline_of_its_delivery() {
     with_broker(|mut fixture| async move {
         fixture.declare("q", &timeout("close", 1500)).await?;
         fixture.fill("q", &["a"]).await?;
@@ -136,7 +139,7 @@ fn the_single_active_consumer_gives_way_to_a_higher_priority() {
 }
 
 #[test]
-fn returns_come_first_and_then_priorities_in_the_order_of_publishing() {
+fn delivery_order_is_requeues_then_priority_then_publish_order() {
     with_broker(|mut fixture| async move {
         fixture.declare("q", &[]).await?;
         for (body, priority) in [("low", 0), ("plain", 4), ("high", 31), ("above", 200)] {
@@ -148,8 +151,8 @@ fn returns_come_first_and_then_priorities_in_the_order_of_publishing() {
         assert_eq!(body(&taken), "high");
         let other = fixture.get_soon("q").await?;
         assert_eq!(body(&other), "above", "what is above 31 counts as 31");
-        other.acker.nack(back()).await?;
-        taken.acker.nack(back()).await?;
+        other.acker.nack(with_requeue()).await?;
+        taken.acker.nack(with_requeue()).await?;
         fixture.fill("q", &["last"]).await?;
         fixture.crash().await?;
         let order = ["above", "high", "plain", "unset", "last", "low"];
@@ -158,7 +161,7 @@ fn returns_come_first_and_then_priorities_in_the_order_of_publishing() {
     });
 }
 
-/// Declares and answers the reply text of the refusal.
+/// Declares a queue that must be refused, and returns the error text.
 async fn refusal(
     fixture: &Fixture,
     options: QueueDeclareOptions,
@@ -175,7 +178,7 @@ async fn refusal(
 }
 
 #[test]
-fn what_quorum_queues_cannot_do_is_refused_before_and_after_a_crash() {
+fn unsupported_declarations_are_refused_before_and_after_a_crash() {
     with_broker(|mut fixture| async move {
         let durable = QueueDeclareOptions {
             durable: true,

@@ -1,5 +1,5 @@
-//! Settings of quorum queues that change while the queue lives, where each comes from, and what the
-//! API tells of what went wrong; with kill -9 and a new start in the middle.
+//! Policy changes on existing queues, the reported origin of each setting, and incidents in the
+//! HTTP API. Each test includes kill -9 and a restart.
 
 use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 use test_kit::wait::until;
 
 use crate::lapin_calls::text;
-use crate::lapin_fixture::{Fixture, back, body, header, now_ms, with_broker};
+use crate::lapin_fixture::{Fixture, body, header, now_ms, with_broker, with_requeue};
 
 /// The value of a setting and where it comes from.
 fn setting(fixture: &Fixture, queue: &str, key: &str) -> (Json, String) {
@@ -29,18 +29,18 @@ fn operator_policy(fixture: &Fixture, queue: &str, definition: &Json) {
 }
 
 #[test]
-fn policies_reach_queues_that_live_and_every_value_reports_its_origin() {
+fn policies_apply_to_existing_queues_and_every_value_reports_its_origin() {
     with_broker(|mut fixture| async move {
         let limit = ("x-delivery-limit", AMQPValue::LongInt(7));
         fixture.declare("q", &[limit]).await?;
         fixture.fill("q", &["a"]).await?;
-        let says = |fixture: &Fixture, key: &str| setting(fixture, "q", key);
+        let effective = |fixture: &Fixture, key: &str| setting(fixture, "q", key);
         assert_eq!(
-            says(&fixture, "delivery-limit"),
+            effective(&fixture, "delivery-limit"),
             (json!(7), "argument".into())
         );
         let default = (json!("returns"), "default".into());
-        assert_eq!(says(&fixture, "delivery-limit-counts"), default);
+        assert_eq!(effective(&fixture, "delivery-limit-counts"), default);
         let definition = json!({
             "delivery-limit": 3, "delayed-retry-type": "all", "delayed-retry-min": 1,
             "delayed-retry-max": 5, "delayed-retry-multiplier": 2, "delayed-retry-jitter": 10,
@@ -54,18 +54,23 @@ fn policies_reach_queues_that_live_and_every_value_reports_its_origin() {
         for (key, value) in definition.as_object().into_iter().flatten() {
             if key != "delivery-limit" {
                 let wanted = (value.clone(), "policy q".to_owned());
-                assert_eq!(says(&fixture, key), wanted, "{key}");
+                assert_eq!(effective(&fixture, key), wanted, "{key}");
             }
         }
         let by_operator = (json!(1), "operator policy q".to_owned());
-        assert_eq!(says(&fixture, "delivery-limit"), by_operator);
-        fixture.get_soon("q").await?.acker.nack(back()).await?;
+        assert_eq!(effective(&fixture, "delivery-limit"), by_operator);
+        fixture
+            .get_soon("q")
+            .await?
+            .acker
+            .nack(with_requeue())
+            .await?;
         fixture.declare("dead", &[]).await?;
         fixture.crash().await?;
-        assert_eq!(says(&fixture, "delivery-limit"), by_operator);
+        assert_eq!(effective(&fixture, "delivery-limit"), by_operator);
         let delivery = fixture.get_soon("q").await?;
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
-        delivery.acker.nack(back()).await?;
+        delivery.acker.nack(with_requeue()).await?;
         let dead = fixture.get_soon("dead").await?;
         assert_eq!(body(&dead), "a");
         let reason = header(&dead, "x-last-death-reason");
@@ -80,16 +85,21 @@ fn policies_reach_queues_that_live_and_every_value_reports_its_origin() {
 }
 
 #[test]
-fn a_classic_queue_holds_returns_back_when_a_policy_wants_it() {
+fn a_policy_enables_delayed_retry_on_a_classic_queue() {
     with_broker(|mut fixture| async move {
         let classic = ("x-queue-type", text("classic"));
         fixture.declare("q", &[classic]).await?;
         let definition = json!({"delayed-retry-type": "all", "delayed-retry-min": 1500});
         fixture.http().add_policy("q", &definition);
-        let kept = lapin::BasicProperties::default().with_delivery_mode(2);
-        assert!(fixture.publish("", "q", "a", kept.clone()).await?);
-        fixture.get_soon("q").await?.acker.nack(back()).await?;
-        assert!(fixture.publish("", "q", "mark", kept).await?);
+        let persistent = lapin::BasicProperties::default().with_delivery_mode(2);
+        assert!(fixture.publish("", "q", "a", persistent.clone()).await?);
+        fixture
+            .get_soon("q")
+            .await?
+            .acker
+            .nack(with_requeue())
+            .await?;
+        assert!(fixture.publish("", "q", "mark", persistent).await?);
         until("the delay", || fixture.queue("q")["messages_delayed"] == 1).await;
         let until_ms = fixture.queue("q")["next_delayed_at"].clone();
         let peeked = fixture.http().get("/api/queues/%2F/q/peek");
@@ -120,7 +130,7 @@ fn incidents_counted(fixture: &Fixture, kind: &str) -> Option<u64> {
 }
 
 #[test]
-fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
+fn incidents_are_listed_with_their_queue_and_consumer() {
     with_broker(|mut fixture| async move {
         let arguments = [
             ("x-delivery-limit", AMQPValue::LongInt(-1)),
@@ -133,7 +143,12 @@ fn what_went_wrong_in_a_queue_is_listed_with_who_did_it() {
         for round in 0..2 {
             fixture.fill("q", &["a"]).await?;
             for _ in 0..5 {
-                fixture.get_soon("q").await?.acker.nack(back()).await?;
+                fixture
+                    .get_soon("q")
+                    .await?
+                    .acker
+                    .nack(with_requeue())
+                    .await?;
             }
             let delivery = fixture.get_soon("q").await?;
             delivery.acker.reject(BasicRejectOptions::default()).await?;

@@ -1,5 +1,5 @@
-//! The rules of quorum queues as applications of lapin meet them, with kill -9 and a new start in
-//! the middle of each: counts, delays, dead letters and order survive.
+//! Quorum queue behaviour through lapin: delivery counts, delays, dead letters and order survive
+//! kill -9 and a restart.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use lapin::options::{BasicConsumeOptions, BasicRejectOptions};
 use lapin::types::{AMQPValue, FieldTable};
 
 use crate::lapin_calls::{table, text};
-use crate::lapin_fixture::{Fixture, back, body, header, now_ms, with_broker};
+use crate::lapin_fixture::{Fixture, body, header, now_ms, with_broker, with_requeue};
 
 #[test]
-fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {
+fn delivery_counts_survive_a_crash_and_the_limit_dead_letters() {
     with_broker(|mut fixture| async move {
         let arguments = [
             ("x-delivery-limit", AMQPValue::LongInt(2)),
@@ -23,7 +23,7 @@ fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {
         fixture.fill("q", &["a"]).await?;
         for _ in 0..2 {
             let delivery = fixture.get_soon("q").await?;
-            delivery.acker.nack(back()).await?;
+            delivery.acker.nack(with_requeue()).await?;
         }
         fixture.fill("dead", &["mark"]).await?;
         fixture.fill("q", &["b"]).await?;
@@ -32,7 +32,7 @@ fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {
         assert_eq!(body(&delivery), "a");
         assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("2"));
         assert_eq!(header(&delivery, "x-acquired-count").as_deref(), Some("2"));
-        delivery.acker.nack(back()).await?;
+        delivery.acker.nack(with_requeue()).await?;
         assert_eq!(body(&fixture.get_soon("dead").await?), "mark");
         let dead = fixture.get_soon("dead").await?;
         let reason = header(&dead, "x-first-death-reason");
@@ -42,7 +42,7 @@ fn returns_are_counted_over_a_crash_and_the_limit_dead_letters() {
 }
 
 #[test]
-fn a_late_consumer_loses_its_channel_and_the_message_is_there_after_a_crash() {
+fn a_consumer_timeout_closes_the_channel_and_the_message_survives_a_crash() {
     with_broker(|mut fixture| async move {
         let timeout = ("x-consumer-timeout", AMQPValue::LongInt(200));
         fixture.declare("q", &[timeout]).await?;
@@ -69,7 +69,7 @@ fn a_late_consumer_loses_its_channel_and_the_message_is_there_after_a_crash() {
 }
 
 #[test]
-fn held_dead_letters_survive_a_crash_and_go_when_they_can() {
+fn pending_dead_letters_survive_a_crash_and_are_routed_later() {
     with_broker(|mut fixture| async move {
         let arguments = [
             ("x-dead-letter-exchange", text("later")),
@@ -95,21 +95,21 @@ fn held_dead_letters_survive_a_crash_and_go_when_they_can() {
             .await?;
         fixture.declare("target", &[]).await?;
         fixture.bind("target", "later").await?;
-        let mut came = Vec::new();
-        while came.len() < 40 {
+        let mut received = Vec::new();
+        while received.len() < 40 {
             let delivery = fixture.get_soon("target").await?;
             let reason = header(&delivery, "x-last-death-reason");
             assert_eq!(reason.as_deref(), Some("rejected"));
-            came.push(body(&delivery));
+            received.push(body(&delivery));
         }
-        came.sort_by_key(|body| body.parse::<u32>().unwrap_or_default());
-        assert_eq!(came, bodies);
+        received.sort_by_key(|body| body.parse::<u32>().unwrap_or_default());
+        assert_eq!(received, bodies);
         Ok(())
     });
 }
 
 #[test]
-fn a_delayed_retry_goes_on_after_a_crash() {
+fn a_retry_delay_survives_a_crash() {
     with_broker(|mut fixture| async move {
         let arguments = [
             ("x-delayed-retry-type", text("all")),
@@ -121,7 +121,7 @@ fn a_delayed_retry_goes_on_after_a_crash() {
         fixture.fill("q", &["a"]).await?;
         let delivery = fixture.get_soon("q").await?;
         let due_ms = now_ms() + 1000;
-        delivery.acker.nack(back()).await?;
+        delivery.acker.nack(with_requeue()).await?;
         fixture.fill("q", &["mark"]).await?;
         fixture.crash().await?;
         let delivery = fixture.get_delayed("q", due_ms).await?;
@@ -138,7 +138,12 @@ fn a_poison_loop_is_reported_with_queue_and_consumer() {
             .await?;
         fixture.fill("q", &["a"]).await?;
         for _ in 0..15 {
-            fixture.get_soon("q").await?.acker.nack(back()).await?;
+            fixture
+                .get_soon("q")
+                .await?
+                .acker
+                .nack(with_requeue())
+                .await?;
         }
         fixture.fill("q", &["b"]).await?;
         let log = fixture.broker.stderr_tail();
@@ -177,7 +182,7 @@ fn order_limits_and_expiry_are_the_same_after_a_crash() {
         assert!(!publish(&fixture, "too much", plain()).await?);
         let delivery = fixture.get_soon("q").await?;
         assert_eq!(body(&delivery), "returned");
-        delivery.acker.nack(back()).await?;
+        delivery.acker.nack(with_requeue()).await?;
         assert!(!publish(&fixture, "too much", plain()).await?);
         fixture.crash().await?;
         // The short one expires behind others that do not.
@@ -185,8 +190,11 @@ fn order_limits_and_expiry_are_the_same_after_a_crash() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert!(!publish(&fixture, "too much", plain()).await?);
-        let came = fixture.take_all("q").await?;
-        assert_eq!(came, ["returned", "high", "first", "second", "last", "low"]);
+        let received = fixture.take_all("q").await?;
+        assert_eq!(
+            received,
+            ["returned", "high", "first", "second", "last", "low"]
+        );
         Ok(())
     });
 }

@@ -1,5 +1,5 @@
-//! The operator's files change again and again, broken ones among them, while clients work. Knows
-//! what each text says, and what live queues must go by once it was read.
+//! Rewrites the settings and policy files repeatedly under load, sometimes with invalid content,
+//! and checks the effective settings of existing queues after each reload.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -11,22 +11,22 @@ use std::time::{Duration, Instant};
 use integration_tests::http::Http;
 use integration_tests::{
     BrokerProcess, Connection, ConsumerSpec, Publication, QueueSpec, SettingsFile, expect_soon,
-    own_broker, say,
+    own_broker, print_note,
 };
 use serde_json::Value;
 
 /// Clients that publish and consume all the while.
 const CLIENTS: usize = 4;
 
-/// Rewritings, the broken ones not counted.
-const TURNS: u64 = 12;
+/// The number of valid rewrites.
+const ROUNDS: u64 = 12;
 
-/// A queue that nobody consumes: what lives in it shows its limit.
+/// A queue without consumers, whose length shows its effective limit.
 const IDLE: &str = "reload.idle";
 
 const POLICY_FILE: &str = "policies.yaml";
 
-/// What the files say in a turn; no two turns that follow each other say the same.
+/// The values written in one round. Consecutive rounds always differ.
 #[derive(Clone, Copy)]
 struct Values {
     max_length: u64,
@@ -34,10 +34,10 @@ struct Values {
 }
 
 impl Values {
-    fn in_turn(turn: u64) -> Values {
+    fn for_round(round: u64) -> Values {
         Values {
-            max_length: 3 + turn % 5,
-            delivery_limit: 20 + turn,
+            max_length: 3 + round % 5,
+            delivery_limit: 20 + round,
         }
     }
 
@@ -54,7 +54,7 @@ impl Values {
     }
 }
 
-/// A broker that reads files, and what is told of it.
+/// A broker with its files and an HTTP API client.
 struct Fixture {
     files: SettingsFile,
     broker: BrokerProcess,
@@ -64,7 +64,7 @@ struct Fixture {
 impl Fixture {
     #[track_caller]
     fn start() -> Fixture {
-        let values = Values::in_turn(0);
+        let values = Values::for_round(0);
         let files = SettingsFile::new(&values.settings());
         files.write_beside(POLICY_FILE, &values.policies());
         let broker = files.start_broker(&[]);
@@ -87,7 +87,7 @@ impl Fixture {
         found.unwrap_or(Value::Null)
     }
 
-    /// All queues go by what is said.
+    /// Waits until these values are in effect on all queues.
     #[track_caller]
     fn expect(&self, values: Values) {
         for queue in queues().chain([IDLE.to_owned()]) {
@@ -109,10 +109,15 @@ impl Fixture {
         value.unwrap_or_default().to_owned()
     }
 
-    /// Writes a file with a fault; the broker says so and goes by what it had.
+    /// Writes an invalid file, and checks that the broker reports it and keeps its settings.
     #[track_caller]
-    fn break_one(&self, turn: u64, events: &mut impl Iterator<Item = String>, values: Values) {
-        let (event, metric) = match turn % 2 {
+    fn write_invalid_file(
+        &self,
+        round: u64,
+        events: &mut impl Iterator<Item = String>,
+        values: Values,
+    ) {
+        let (event, metric) = match round % 2 {
             0 => {
                 let broken = values.policies().replace("max-length", "max-lenght");
                 self.files.write_beside(POLICY_FILE, &broken);
@@ -148,7 +153,7 @@ fn events(management: SocketAddr) -> impl Iterator<Item = String> {
     let mut stream = TcpStream::connect(management).expect("The HTTP API must listen.");
     stream
         .set_read_timeout(Some(Duration::from_secs(60)))
-        .expect("A positive time is a valid one.");
+        .expect("The timeout is not zero.");
     stream
         .write_all(
             b"GET /api/events HTTP/1.1\r\nHost: localhost\r\n\
@@ -157,12 +162,13 @@ fn events(management: SocketAddr) -> impl Iterator<Item = String> {
         .expect("The HTTP API must take a request.");
     let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
     let head = lines.by_ref().find(String::is_empty);
-    assert!(head.is_some(), "nobody tells of events");
+    assert!(head.is_some(), "the event stream sent no response header");
     lines
 }
 
-/// Publishes with confirms and consumes with acks, one message after the other, until it is told to
-/// end. Answers how many; a connection or a channel that the broker closes is a panic.
+/// Publishes and consumes one message at a time, with confirms and acks, until `is_over` is set.
+/// The thread returns the message count, or panics if the broker closes a channel or the
+/// connection.
 fn work(address: SocketAddr, queue: String, is_over: Arc<AtomicBool>) -> JoinHandle<u64> {
     std::thread::spawn(move || {
         let connection = Connection::open(address);
@@ -205,8 +211,8 @@ fn reloads_under_load_apply_without_disturbing_clients() {
         let management = fixture.broker.management().expect("Fixture::start saw it.");
         let mut events = events(management);
         let mut slowest = Duration::ZERO;
-        for turn in 1..=TURNS {
-            let values = Values::in_turn(turn);
+        for round in 1..=ROUNDS {
+            let values = Values::for_round(round);
             let written = Instant::now();
             fixture.files.write_beside(POLICY_FILE, &values.policies());
             fixture.files.write(&values.settings());
@@ -214,14 +220,14 @@ fn reloads_under_load_apply_without_disturbing_clients() {
             slowest = slowest.max(written.elapsed());
             idle.put_all(IDLE, (0..10).map(|number| number.to_string()));
             idle.expect_ready(IDLE, values.max_length);
-            fixture.break_one(turn, &mut events, values);
+            fixture.write_invalid_file(round, &mut events, values);
         }
         is_over.store(true, Ordering::Release);
         for worker in workers {
             let messages = worker.join().expect("A client works until the end.");
-            assert!(messages > TURNS, "{messages} messages");
+            assert!(messages > ROUNDS, "{messages} messages");
         }
-        // Times are told and not judged: other programs use the machine, too.
-        say(&format!("the slowest of {TURNS} reloads took {slowest:?}"));
+        // The time is printed but not asserted, because the machine may be busy.
+        print_note(&format!("the slowest of {ROUNDS} reloads took {slowest:?}"));
     });
 }

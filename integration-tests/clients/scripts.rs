@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use integration_tests::{BrokerProcess, TestContext, own_broker};
 
-use crate::alarms::until_all_were_there;
+use crate::alarms::repeat_until_all_seen;
 
 /// How long one script may take.
-const SCRIPT_WITHIN: Duration = Duration::from_secs(180);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// This package's folder.
 fn package() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// A file that `integration-tests/run --only setup` puts there.
+/// Returns the path of a tool that `integration-tests/run --only setup` installs.
 #[track_caller]
 pub(crate) fn tool(path: &str) -> PathBuf {
     let tool = package().join(".tools").join(path);
@@ -35,7 +35,7 @@ pub(crate) fn run(mut command: Command) {
 /// Runs a command against a broker; it must end with success.
 #[track_caller]
 fn run_against(address: SocketAddr, command: &mut Command) {
-    let output = tempfile::NamedTempFile::new().expect("The temporary folder must take a file.");
+    let output = tempfile::NamedTempFile::new().expect("A temporary file can be written.");
     let out = output.reopen().expect("The file was just made.");
     let err = out.try_clone().expect("A descriptor can be copied.");
     command
@@ -48,9 +48,9 @@ fn run_against(address: SocketAddr, command: &mut Command) {
     let mut child = command
         .spawn()
         .expect("The script's interpreter must start.");
-    let deadline = Instant::now() + SCRIPT_WITHIN;
+    let deadline = Instant::now() + SCRIPT_TIMEOUT;
     let status = loop {
-        if let Some(status) = child.try_wait().expect("Our own child can be asked.") {
+        if let Some(status) = child.try_wait().expect("The child can be polled.") {
             break Some(status);
         }
         if Instant::now() > deadline {
@@ -61,10 +61,10 @@ fn run_against(address: SocketAddr, command: &mut Command) {
         }
         std::thread::sleep(Duration::from_millis(50));
     };
-    let said = std::fs::read_to_string(output.path()).unwrap_or_default();
+    let printed = std::fs::read_to_string(output.path()).unwrap_or_default();
     assert!(
         status.is_some_and(|status| status.success()),
-        "expected {command:?} to succeed; came {status:?} (none: too late):\n{said}"
+        "expected {command:?} to succeed; got {status:?} (None means a timeout):\n{printed}"
     );
 }
 
@@ -113,16 +113,16 @@ fn amqplib(script: &str) {
     run(amqplib_command(script));
 }
 
-/// Runs a command against a broker whose alarms come and go, with so many messages a scenario that
-/// each meets some.
+/// Runs a command against a broker that cycles through alarms, with enough messages for each
+/// scenario to overlap some of them.
 #[track_caller]
 pub(crate) fn run_through_alarms(mut command: Command) {
     command.env("MESSAGES", "500");
-    until_all_were_there(|address| run_against(address, &mut command));
+    repeat_until_all_seen(|address| run_against(address, &mut command));
 }
 
 #[test]
-fn pika_connects_and_ends() {
+fn pika_connects_and_closes() {
     pika("pika_connections.py");
 }
 
@@ -142,12 +142,12 @@ fn pika_consumes() {
 }
 
 #[test]
-fn pika_meets_the_rules_of_quorum_queues_over_a_crash() {
+fn pika_sees_quorum_queue_state_survive_a_crash() {
     pika_over_a_crash("pika_quorum.py");
 }
 
 #[test]
-fn the_http_api_answers_with_the_keys_and_types_of_rabbitmqs() {
+fn http_api_responses_have_the_same_keys_and_types_as_rabbitmq() {
     own_broker(|| {
         let broker = BrokerProcess::start();
         let api = broker.management().expect("The HTTP API is on.");
@@ -161,7 +161,7 @@ fn the_http_api_answers_with_the_keys_and_types_of_rabbitmqs() {
 }
 
 #[test]
-fn amqplib_connects_and_ends() {
+fn amqplib_connects_and_closes() {
     amqplib("amqplib_connections.test.js");
 }
 

@@ -90,7 +90,7 @@ impl Archive {
 
     pub(crate) fn try_restore(&self, node: &BrokerProcess, options: &[&str]) -> Output {
         let path = self.path();
-        node.try_task(&[&["restore", path.to_str().expect("UTF-8.")], options].concat())
+        node.try_subcommand(&[&["restore", path.to_str().expect("UTF-8.")], options].concat())
     }
 
     #[track_caller]
@@ -324,7 +324,7 @@ fn damage_on_another_node_fails_the_backup_until_it_is_accepted() {
     cluster.terminate_nodes(&[3]);
     std::fs::write(dir.join("identity.json"), "{").expect("It can be written.");
     let task = ["accept-loss", dir.to_str().expect("UTF-8.")];
-    let accepted = cluster.node(3).try_task(&task);
+    let accepted = cluster.node(3).try_subcommand(&task);
     assert!(accepted.status.success(), "{accepted:?}");
     cluster.restart(&[3]);
     cluster.expect_voters(["quorum".to_owned()].into_iter());

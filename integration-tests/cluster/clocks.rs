@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use integration_tests::{
-    Channel, ExchangeSpec, Properties, Publication, QueueSpec, expect_soon, say,
+    Channel, ExchangeSpec, Properties, Publication, QueueSpec, expect_soon, print_note,
 };
 
 use crate::host::Machines;
@@ -15,7 +15,8 @@ const PERIOD_MS: i64 = 120_000;
 const WRONG_BY_S: i64 = 330;
 
 fn start() -> Option<TestCluster> {
-    let machines = Machines::with_clocks().inspect_err(|why| say(&format!("SKIPPED: {why}")));
+    let machines =
+        Machines::with_clocks().inspect_err(|why| print_note(&format!("SKIPPED: {why}")));
     machines.ok().and_then(TestCluster::in_own_network)
 }
 

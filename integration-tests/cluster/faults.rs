@@ -19,7 +19,7 @@ fn run_scenario_on(
 ) {
     let machines = match machines {
         Ok(machines) => machines,
-        Err(why) => return integration_tests::say(&format!("SKIPPED: {why}")),
+        Err(why) => return integration_tests::print_note(&format!("SKIPPED: {why}")),
     };
     let Some(mut scenario) = Scenario::begin_on(machines) else {
         return;
@@ -257,7 +257,7 @@ fn an_ack_that_is_lost_with_a_link_is_resent_to_the_same_leader() {
 #[test]
 fn a_clock_that_is_set_forward_causes_no_consumer_timeout_or_queue_expiry() {
     let machines = Machines::with_clocks()
-        .inspect_err(|why| integration_tests::say(&format!("SKIPPED: {why}")));
+        .inspect_err(|why| integration_tests::print_note(&format!("SKIPPED: {why}")));
     let Some(cluster) = machines.ok().and_then(TestCluster::in_own_network) else {
         return;
     };

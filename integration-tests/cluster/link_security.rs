@@ -179,7 +179,7 @@ fn a_certificate_that_peers_would_refuse_is_not_used() {
     let path = |name: &str| certificates.0.path().join(name);
     std::fs::rename(path("server-only.pem"), path("certificate.pem")).expect("renamed");
     cluster.http(1).expect_problem("extended key usage");
-    let checked = cluster.node(1).try_task(&["check-config"]);
+    let checked = cluster.node(1).try_subcommand(&["check-config"]);
     let errors = String::from_utf8_lossy(&checked.stderr);
     assert!(
         !checked.status.success() && errors.contains("extended key usage"),

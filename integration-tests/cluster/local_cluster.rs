@@ -159,7 +159,11 @@ impl TestCluster {
         ]);
         first.expect_unready_start(None, &[], "run `sluicemq convert-to-cluster`");
         for expected in ["is now node 1", "already belongs to a cluster"] {
-            assert!(first.run_task("convert-to-cluster").contains(expected));
+            assert!(
+                first
+                    .run_subcommand("convert-to-cluster")
+                    .contains(expected)
+            );
         }
         first.restart();
         cluster.nodes.push(first);
@@ -314,7 +318,7 @@ impl TestCluster {
             .for_each(|number| self.node(*number).send_term());
         for number in numbers {
             let node = &mut self.nodes[*number as usize - 1];
-            let status = node.wait_for_end();
+            let status = node.wait_for_exit();
             assert!(
                 integration_tests::broker_process::is_clean_exit(status),
                 "{status}: {}",
@@ -529,14 +533,14 @@ fn start_node(
             "disk.free_limit=16MiB",
         ];
         let settings = [&settings, further].concat();
-        return BrokerProcess::start_by(&launcher, &settings, &environment);
+        return BrokerProcess::start_with_launcher(&launcher, &settings, &environment);
     }
     let settings: [&str; 2] = [&node, &listener];
     let settings: Vec<&str> = settings
         .into_iter()
         .chain(further.iter().copied())
         .collect();
-    BrokerProcess::start_in(&settings, &environment)
+    BrokerProcess::start_with_env(&settings, &environment)
 }
 
 fn member_list(addresses: &[SocketAddr]) -> String {
@@ -549,7 +553,7 @@ fn member_list(addresses: &[SocketAddr]) -> String {
 fn own_network() -> Option<Net> {
     let net = Net::build(NODES);
     net.inspect_err(|why| {
-        integration_tests::say(&format!("SKIPPED: a test in network namespaces: {why}"))
+        integration_tests::print_note(&format!("SKIPPED: a test in network namespaces: {why}"))
     })
     .ok()
 }

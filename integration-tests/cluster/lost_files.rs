@@ -284,7 +284,7 @@ fn members_wait_until_the_loss_of_the_last_copy_is_accepted() {
         });
         for node in ALL.map(|node| cluster.node(node)) {
             let accepted =
-                node.try_task(&["accept-loss", node.data_dir().to_str().expect("UTF-8.")]);
+                node.try_subcommand(&["accept-loss", node.data_dir().to_str().expect("UTF-8.")]);
             assert!(
                 String::from_utf8_lossy(&accepted.stdout).contains("queue 'q'"),
                 "{accepted:?}"

@@ -228,7 +228,7 @@ fn shape(node: u64, how: &[&str]) {
         "root",
     ];
     if let Err(why) = run("ip", &[&arguments, how].concat()) {
-        integration_tests::say(&format!("SKIPPED: {}, for {why}", how[0]));
+        integration_tests::print_note(&format!("SKIPPED: {}, for {why}", how[0]));
     }
 }
 

@@ -268,7 +268,7 @@ fn a_new_cluster_has_no_guest_if_one_node_names_a_user() {
         }
         let number = format!("cluster.node={node}");
         let listener = format!("listeners.cluster={}", addresses[node as usize - 1]);
-        BrokerProcess::start_in(&[number.as_str(), listener.as_str()], &environment)
+        BrokerProcess::start_with_env(&[number.as_str(), listener.as_str()], &environment)
     };
     let nodes: Vec<BrokerProcess> = thread::scope(|scope| {
         let starting = Vec::from_iter((1..=NODES).map(|node| scope.spawn(move || start(node))));

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::thread::sleep;
 use std::time::Duration;
 
-use integration_tests::connection::{Instead, QUIET, TIMEOUT};
+use integration_tests::connection::{QUIET, TIMEOUT, WaitError};
 use integration_tests::request::{
     basic_consume, basic_get, queue_declare, queue_delete, queue_purge,
 };
@@ -209,7 +209,10 @@ fn expect_only_delays(leader: u64, pause: Duration) {
     for publisher in confirming {
         let (connection, outcomes) = (publisher.connection(), ["basic.ack", "basic.nack"]);
         let outcome = connection.wait_within(publisher.number(), &outcomes, QUIET);
-        assert!(matches!(outcome, Err(Instead::Nothing(_))), "{outcome:?}");
+        assert!(
+            matches!(outcome, Err(WaitError::TimedOut(_))),
+            "{outcome:?}"
+        );
     }
     let close = cluster.channel(1).refused(&queue_declare(&exclusive));
     assert_eq!(close.code, 405, "{close:?}");
@@ -265,7 +268,10 @@ fn a_direct_reply_with_a_copy_for_a_limited_queue_is_confirmed_by_the_requesters
     cluster.channel(2).expect_ready("copies", 1);
     let (connection, outcomes) = (publisher.connection(), ["basic.ack", "basic.nack"]);
     let outcome = connection.wait_within(publisher.number(), &outcomes, QUIET);
-    assert!(matches!(outcome, Err(Instead::Nothing(_))), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(WaitError::TimedOut(_))),
+        "{outcome:?}"
+    );
     cluster.node(SILENT).resume();
     assert_eq!(publisher.outcomes(), [(1, true)]);
     assert_eq!(requester.expect_texts(1), ["reply"]);
@@ -327,7 +333,7 @@ fn the_epoch_of_a_silent_node_ends_after_the_node_timeout() {
     assert_eq!(status("recovered"), 200);
     let limit = OPERATION_TIMEOUT + TIMEOUT;
     match purger.connection().wait_within(purger.number(), &[], limit) {
-        Err(Instead::Closed(close)) => assert_eq!(close.code, 404, "{close:?}"),
+        Err(WaitError::Closed(close)) => assert_eq!(close.code, 404, "{close:?}"),
         other => panic!("expected the purge to fail; came: {other:?}"),
     }
 
@@ -456,8 +462,8 @@ fn an_ack_deadline_survives_changes_of_leader() {
     let term = Duration::from_secs(2);
     for next in [2, 3, 2, 3, 2, 3] {
         match holder.connection().wait_within(holder.number(), &[], term) {
-            Err(Instead::Nothing(_)) => cluster.move_leader("q", next, 1),
-            Err(Instead::Closed(close)) => {
+            Err(WaitError::TimedOut(_)) => cluster.move_leader("q", next, 1),
+            Err(WaitError::Closed(close)) => {
                 assert_eq!(close.code, 406, "{close:?}");
                 return;
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration_tests::{Properties, Publication, QueueSpec, expect_after, say};
+use integration_tests::{Properties, Publication, QueueSpec, expect_after, print_note};
 
 use crate::host::Machines;
 use crate::local_cluster::{TestCluster, others};
@@ -71,7 +71,7 @@ fn expect_handover(cluster: &TestCluster, slow: u64, cause: &str) {
 fn a_leader_with_a_slow_disk_transfers_leadership_and_is_a_problem_until_it_recovers() {
     let machines = match Machines::with_slow_disks() {
         Ok(machines) => machines,
-        Err(why) => return say(&format!("SKIPPED: {why}")),
+        Err(why) => return print_note(&format!("SKIPPED: {why}")),
     };
     let Some(cluster) = TestCluster::in_own_network_with(machines, &[]) else {
         return;
@@ -89,7 +89,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership_and_is_a_problem_until_it_reco
 fn a_saturated_disk_is_a_problem_and_explains_its_queues() {
     let machines = match Machines::with_slow_disks() {
         Ok(machines) => machines,
-        Err(why) => return say(&format!("SKIPPED: {why}")),
+        Err(why) => return print_note(&format!("SKIPPED: {why}")),
     };
     let Some(cluster) = TestCluster::in_own_network_with(machines, &[]) else {
         return;

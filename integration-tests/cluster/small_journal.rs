@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use integration_tests::request::queue_purge;
 use integration_tests::{
-    Channel, ConsumerSpec, Properties, Publication, QueueSpec, expect_soon, say,
+    Channel, ConsumerSpec, Properties, Publication, QueueSpec, expect_soon, print_note,
 };
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -234,7 +234,7 @@ fn a_member_is_removed_under_load_and_added_again_by_the_same_leader() {
 fn members_are_killed_at_random_while_backlogs_grow_and_shrink() {
     let seed = std::env::var("SLUICEMQ_TEST_SEED").ok();
     let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("A number."));
-    say(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
+    print_note(&format!("small journals: SLUICEMQ_TEST_SEED={seed}"));
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut cluster = TestCluster::of_nodes(NODES, &SMALL);
 

@@ -50,7 +50,7 @@ impl Node {
         let launcher = ["sh", "-c", LAUNCHER, link.to_str().expect("UTF-8.")];
         let settings = Vec::from_iter(settings.iter().map(String::as_str));
         Node {
-            process: BrokerProcess::start_by(&launcher, &settings, &[]),
+            process: BrokerProcess::start_with_launcher(&launcher, &settings, &[]),
             directory,
         }
     }
@@ -70,7 +70,7 @@ impl Node {
         } else {
             VERSION
         };
-        let printed = self.process.run_task("--version");
+        let printed = self.process.run_subcommand("--version");
         json!([version, printed.split(['(', ')']).nth(1)])
     }
 
@@ -194,7 +194,7 @@ impl Cluster {
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
-        let refused = node.process.second_start();
+        let refused = node.process.run_second_broker();
         let reason = String::from_utf8_lossy(&refused.stderr);
         assert!(reason.contains("has format version"), "{reason}");
         node.process.empty_disk();
@@ -360,7 +360,7 @@ fn expect_in_order(expected: &[String], next: impl Fn() -> String) {
 fn previous_binary() -> Option<PathBuf> {
     let path = env::var_os(PREVIOUS_BINARY);
     if path.is_none() {
-        integration_tests::say(&format!("SKIPPED: {PREVIOUS_BINARY} is not set"));
+        integration_tests::print_note(&format!("SKIPPED: {PREVIOUS_BINARY} is not set"));
     }
     Some(std::fs::canonicalize(path?).expect("It exists."))
 }

@@ -6,7 +6,7 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration_tests::{BrokerProcess, QueueSpec, say};
+use integration_tests::{BrokerProcess, QueueSpec, print_note};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -16,19 +16,19 @@ use crate::oracle::{Oracle, Seen};
 
 /// Cycles of load and kill; `SLUICEMQ_TEST_CRASH_CYCLES` for longer soaks.
 const CYCLES: u32 = 20;
-/// The load runs at least and at most so long before the kill, milliseconds.
+/// The range of time for which the load runs before the kill, in milliseconds.
 const LOAD_MS: std::ops::Range<u64> = 20..700;
 /// Publishers and consumers of each queue.
 const PUBLISHERS: u32 = 2;
 const CONSUMERS: u32 = 2;
-/// Complaints shown before the rest is only counted.
-const COMPLAINTS_SHOWN: usize = 20;
+/// The most violations that a failure message lists.
+const VIOLATIONS_SHOWN: usize = 20;
 
 /// One queue under test.
 struct Subject {
     queue: &'static str,
     kind: &'static str,
-    /// One message in so many is published as transient.
+    /// On average, one in this many messages is transient.
     transient_one_in: u32,
     /// Whether the queue keeps transient messages, too.
     keeps_transient: bool,
@@ -114,29 +114,29 @@ fn run_client(
     }
 }
 
-/// Shows what was wrong and fails, if anything was.
+/// Fails the test if there are violations, and lists them.
 #[track_caller]
-fn complain(broker: &BrokerProcess, when: &str, violations: &[String]) {
+fn assert_no_violations(broker: &BrokerProcess, when: &str, violations: &[String]) {
     if violations.is_empty() {
         return;
     }
     let shown = violations
         .iter()
-        .take(COMPLAINTS_SHOWN)
+        .take(VIOLATIONS_SHOWN)
         .cloned()
         .collect::<Vec<_>>()
         .join("\n");
     panic!(
-        "{when}: {} promises were broken:\n{shown}\nThe end of the broker's log:\n{}",
+        "{when}: {} violations:\n{shown}\nThe end of the broker's log:\n{}",
         violations.len(),
         broker.stderr_tail()
     );
 }
 
-fn survives(settings: &[&str]) {
+fn run_crash_cycles(settings: &[&str]) {
     let seed = from_environment("SLUICEMQ_TEST_SEED", rand::random::<u64>());
     let cycles = from_environment("SLUICEMQ_TEST_CRASH_CYCLES", CYCLES);
-    say(&format!(
+    print_note(&format!(
         "crash test: SLUICEMQ_TEST_SEED={seed}, {cycles} cycles, {settings:?}"
     ));
     let mut random = SmallRng::seed_from_u64(seed);
@@ -145,7 +145,7 @@ fn survives(settings: &[&str]) {
     let declaring = broker.channel();
     for subject in &subjects {
         let spec = QueueSpec::durable(subject.queue).argument("x-queue-type", subject.kind);
-        // The count of failures is another test's business: here nothing may be dropped for it.
+        // Turn the delivery limit off, so that redeliveries never drop a message.
         let limit = if subject.kind == "quorum" {
             Some(-1)
         } else {
@@ -164,19 +164,19 @@ fn survives(settings: &[&str]) {
         for (subject, seen) in subjects.iter_mut().zip(&seen) {
             let queue = subject.queue;
             let violations = subject.oracle.record_load(seen);
-            complain(
+            assert_no_violations(
                 &broker,
                 &format!("{queue}, seed {seed}, load of cycle {cycle}"),
                 &violations,
             );
             let (found, acked) = drain(broker.address(), queue, &mut random);
             let violations = subject.oracle.check_queue(&found, subject.keeps_transient);
-            complain(
+            assert_no_violations(
                 &broker,
                 &format!("{queue}, seed {seed}, drain of cycle {cycle}"),
                 &violations,
             );
-            // The drain hands everything out and keeps what it did not ack in the queue.
+            // The drain receives every message. Those that it did not ack remain in the queue.
             let drained = Seen {
                 delivered: found
                     .iter()
@@ -186,7 +186,7 @@ fn survives(settings: &[&str]) {
                 ..Seen::default()
             };
             let violations = subject.oracle.record_load(&[drained]);
-            complain(
+            assert_no_violations(
                 &broker,
                 &format!("{queue}, seed {seed}, acks of cycle {cycle}"),
                 &violations,
@@ -196,7 +196,7 @@ fn survives(settings: &[&str]) {
     for subject in &subjects {
         let (published, kept) = subject.oracle.totals();
         let queue = subject.queue;
-        say(&format!(
+        print_note(&format!(
             "{queue}: {published} published, {kept} confirmed, in {:?}",
             started.elapsed()
         ));
@@ -207,13 +207,13 @@ fn survives(settings: &[&str]) {
 // amqp 1.8.1: persistent messages; rabbitmq: what a confirm promises
 #[test]
 fn confirmed_messages_survive_kill_9() {
-    survives(&[]);
+    run_crash_cycles(&[]);
 }
 
 // The same with files that fill up within a cycle, so that sealing and recycling are interrupted.
 #[test]
 fn confirmed_messages_survive_kill_9_while_files_are_recycled() {
-    survives(&[
+    run_crash_cycles(&[
         "storage.journal_file_size=1MiB",
         "storage.journal_cap=4MiB",
         "storage.segment_size=256KiB",

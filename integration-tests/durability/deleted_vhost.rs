@@ -42,7 +42,7 @@ fn delay(channel: &Channel, text: &str) {
 }
 
 #[test]
-fn delayed_messages_go_with_their_vhost() {
+fn deleting_a_vhost_deletes_its_delayed_messages() {
     for spec in [ExchangeSpec::durable, ExchangeSpec::transient] {
         let exchange = delayed(spec("x", "x-delayed-message"));
         let broker = BrokerProcess::start();
@@ -74,7 +74,7 @@ fn delayed_messages_of_a_deleted_vhost_do_not_return_with_a_restart() {
 }
 
 #[test]
-fn the_history_of_an_exchange_goes_with_its_vhost() {
+fn deleting_a_vhost_deletes_its_exchange_history() {
     let exchange = ExchangeSpec::durable("x", "x-recent-history");
     let broker = BrokerProcess::start();
     let old = create_vhost(&broker);
@@ -88,7 +88,7 @@ fn the_history_of_an_exchange_goes_with_its_vhost() {
 }
 
 #[test]
-fn incidents_go_with_their_vhost() {
+fn deleting_a_vhost_deletes_its_incidents() {
     let broker = BrokerProcess::start();
     let old = create_vhost(&broker);
     let full = QueueSpec::durable("full").argument("x-max-length", 0);
@@ -102,7 +102,7 @@ fn incidents_go_with_their_vhost() {
 }
 
 #[test]
-fn message_counts_go_with_their_vhost() {
+fn deleting_a_vhost_resets_its_message_counts() {
     let broker = BrokerProcess::start();
     let old = create_vhost(&broker);
     old.declare(&QueueSpec::durable("q"));

@@ -40,7 +40,7 @@ fn expect_all_after_restart(mut broker: BrokerProcess) {
 #[test]
 fn connections_cannot_take_the_descriptors_that_the_storage_needs() {
     let launcher = ["sh", "-c", "ulimit -n 256 && exec \"$@\"", "sh"];
-    let broker = BrokerProcess::start_by(&launcher, &SETTINGS, &[]);
+    let broker = BrokerProcess::start_with_launcher(&launcher, &SETTINGS, &[]);
     assert!(broker.stderr_tail().contains("open_files_limit=256"));
     let channel = publisher(&broker);
     let connect = |address| TcpStream::connect(address).unwrap();

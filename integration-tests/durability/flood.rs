@@ -1,5 +1,5 @@
-//! Millions of small messages through one durable queue: the disk must not remember them.
-//! Speaks raw octets, since whole methods would be too slow for it.
+//! Disk usage stays bounded after millions of small messages have passed through a durable queue.
+//! The clients work on raw bytes, because decoding every method would be too slow.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -12,24 +12,24 @@ use integration_tests::connection::{TIMEOUT, encode_publish};
 use integration_tests::request::basic_ack;
 use integration_tests::wire::frame::{ENVELOPE_BYTES, METHOD, frame};
 use integration_tests::{
-    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec, say,
+    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec, print_note,
 };
 
 use crate::from_environment;
 
-/// Messages that pass; `SLUICEMQ_TEST_FLOOD_MESSAGES` for more.
+/// The number of messages. `SLUICEMQ_TEST_FLOOD_MESSAGES` overrides it.
 const MESSAGES: u64 = 3_000_000;
-/// The journal's cap and one segment: what may be left on disk, octets.
+/// The most that may remain on disk: the journal cap plus one segment.
 pub(crate) const DISK_BYTES_MAX: u64 = (256 + 16) * 1024 * 1024;
-/// Publishes sent at once, and unconfirmed at most.
+/// The number of publishes per write.
 const BATCH: u64 = 1000;
 const UNCONFIRMED_MAX: u64 = 100_000;
 /// Unacked messages of the consumer; it acks a quarter of them at once.
 const PREFETCH: u16 = 20_000;
-/// How long the disk may take to be cleared up when the messages are through.
-const CLEARED_WITHIN: Duration = Duration::from_secs(30);
+/// How long the broker may take to reclaim disk space after the last ack.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Method frames out of a stream, content skipped.
+/// Reads method frames from a socket and skips content frames.
 pub(crate) struct Scanner {
     stream: TcpStream,
     buffer: Vec<u8>,
@@ -40,7 +40,7 @@ impl Scanner {
     pub(crate) fn new(stream: TcpStream) -> Scanner {
         stream
             .set_read_timeout(Some(TIMEOUT))
-            .expect("A positive time is a valid one.");
+            .expect("The timeout is not zero.");
         Scanner {
             stream,
             buffer: Vec::new(),
@@ -48,14 +48,14 @@ impl Scanner {
         }
     }
 
-    /// Hands every method of the next read to `take`: class and method, and the arguments.
+    /// Reads once, and calls `take` with the ids and the arguments of each method.
     pub(crate) fn read(&mut self, mut take: impl FnMut((u16, u16), &[u8])) {
         self.buffer.drain(..self.start);
         self.start = 0;
         let filled = self.buffer.len();
         self.buffer.resize(filled + 256 * 1024, 0);
         let read = self.stream.read(&mut self.buffer[filled..]);
-        let read = read.expect("The broker must go on sending.");
+        let read = read.expect("The broker must keep sending.");
         assert!(read > 0, "the broker ended the connection");
         self.buffer.truncate(filled + read);
         while let Some(rest) = self.buffer.get(self.start..) {
@@ -104,10 +104,10 @@ pub(crate) fn publish(address: SocketAddr, queue: &str, messages: u64) {
                 thread::sleep(Duration::from_millis(1));
             }
             let now = (messages - sent).min(BATCH);
-            let octets = &batch[..one.len() * usize::try_from(now).expect("A batch is small.")];
+            let bytes = &batch[..one.len() * usize::try_from(now).expect("A batch is small.")];
             writing
-                .write_all(octets)
-                .expect("The broker must go on reading.");
+                .write_all(bytes)
+                .expect("The broker must keep reading.");
             sent += now;
         }
     });
@@ -122,7 +122,7 @@ fn count_confirms(stream: TcpStream, messages: u64, confirmed: &AtomicU64) {
     let mut beyond = BTreeSet::new();
     while upto < messages {
         scanner.read(|method, arguments| {
-            assert_eq!(method, (60, 80), "a publisher hears acks only");
+            assert_eq!(method, (60, 80), "a publisher receives only acks");
             let tag = number(arguments);
             if arguments[8] & 1 == 1 {
                 upto = upto.max(tag);
@@ -163,29 +163,29 @@ fn consume(address: SocketAddr, queue: &str, messages: u64) {
                 assert_eq!(tag, delivered, "delivery tags count up");
             }
             (60, 21) => {}
-            other => panic!("expected deliveries; came {other:?}"),
+            other => panic!("expected deliveries; got {other:?}"),
         });
         if delivered - acked >= u64::from(PREFETCH) / 4 || delivered == messages {
             let ack = frame(METHOD, 1, &basic_ack(delivered, true).encode());
             stream
                 .write_all(&ack)
-                .expect("The broker must go on reading.");
+                .expect("The broker must keep reading.");
             acked = delivered;
         }
     }
-    // The close tells that the last ack was handled.
+    // The `close-ok` proves that the last ack was handled.
     let close = integration_tests::request::connection_close();
     stream
         .write_all(&frame(METHOD, 0, &close.encode()))
-        .expect("The broker must go on reading.");
+        .expect("The broker must keep reading.");
     let mut closed = false;
     while !closed {
         scanner.read(|method, _| closed |= method == (10, 51));
     }
 }
 
-/// Lets the messages through a queue of type `kind` and looks at the disk afterwards.
-fn passes(kind: &str, messages: u64) {
+/// Sends the messages through a queue of type `kind`, then checks the disk usage.
+fn check_disk_after_flood(kind: &str, messages: u64) {
     let broker = BrokerProcess::start();
     let address = broker.address();
     let channel = Connection::open(address).channel(1);
@@ -197,29 +197,29 @@ fn passes(kind: &str, messages: u64) {
     });
     let took = started.elapsed();
     assert_eq!(channel.ready("flood"), 0, "{kind}: messages left");
-    let deadline = Instant::now() + CLEARED_WITHIN;
+    let deadline = Instant::now() + RECLAIM_TIMEOUT;
     while broker.disk_bytes() > DISK_BYTES_MAX && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(100));
     }
     let left = broker.disk_bytes();
-    say(&format!(
-        "{kind}: {messages} messages in {took:?}, {left} octets left on disk"
+    print_note(&format!(
+        "{kind}: {messages} messages in {took:?}, {left} bytes left on disk"
     ));
     assert!(
         left <= DISK_BYTES_MAX,
-        "{kind}: expected at most {DISK_BYTES_MAX} octets on disk after {messages} messages; \
-         came {left}"
+        "{kind}: expected at most {DISK_BYTES_MAX} bytes on disk after {messages} messages; \
+         got {left}"
     );
 }
 
 #[test]
 fn millions_of_messages_through_a_durable_queue_leave_a_small_disk() {
     let messages = from_environment("SLUICEMQ_TEST_FLOOD_MESSAGES", MESSAGES);
-    passes("classic", messages);
+    check_disk_after_flood("classic", messages);
 }
 
 #[test]
 fn millions_of_messages_through_a_quorum_queue_leave_a_small_disk() {
     let messages = from_environment("SLUICEMQ_TEST_FLOOD_MESSAGES", MESSAGES);
-    passes("quorum", messages);
+    check_disk_after_flood("quorum", messages);
 }

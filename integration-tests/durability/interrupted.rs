@@ -1,12 +1,12 @@
-//! Killed again where it hurts: in the middle of a recovery, and while segments are compacted. What was
-//! confirmed must be there every time, what was settled must stay away, and the order must hold. Only what
-//! was settled just before the kill may come back: the log need not know of it yet.
+//! Kills the broker during recovery and during segment compaction. Confirmed messages must survive
+//! in order, and acked ones must not reappear. Only messages acked just before the kill may
+//! reappear, because their acks may not have been logged yet.
 
 use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
-use integration_tests::{BrokerProcess, Channel, Properties, Publication, QueueSpec, say};
+use integration_tests::{BrokerProcess, Channel, Properties, Publication, QueueSpec, print_note};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
@@ -18,22 +18,22 @@ const SMALL_FILES: &[&str] = &[
     "storage.journal_cap=4MiB",
     "storage.segment_size=256KiB",
 ];
-/// Starts that are cut off, and kills under compaction; `SLUICEMQ_TEST_CRASH_CYCLES` for more.
-const CUTS: u32 = 15;
-/// A start is cut off at the latest so long after it began, microseconds: some serve by then.
-const CUT_WITHIN_US: u64 = 150_000;
-/// The kill comes at the latest so long after the last message was settled, microseconds.
-const COMPACTED_WITHIN_US: u64 = 30_000;
-/// Messages of a queue, and octets of each.
+/// The number of kills per test. `SLUICEMQ_TEST_CRASH_CYCLES` overrides it.
+const KILLS: u32 = 15;
+/// The longest delay from a start to its kill, in microseconds. Some starts finish within it.
+const START_KILL_DELAY_MAX_US: u64 = 150_000;
+/// The longest delay from the last ack to the kill, in microseconds.
+const ACK_KILL_DELAY_MAX_US: u64 = 30_000;
+/// Messages of a queue, and bytes of each.
 const MESSAGES: u64 = 10_000;
 const BODY_BYTES: usize = 400;
 /// Publishes that wait for their confirms together.
-const AT_ONCE: u64 = 500;
-/// One message in so many is not settled.
+const CONFIRM_BATCH: u64 = 500;
+/// One in this many messages is left unacked.
 const SURVIVOR_IN: u64 = 16;
 const KINDS: [&str; 2] = ["quorum", "classic"];
 
-/// Publishes messages that say their numbers; all are confirmed afterwards.
+/// Publishes numbered messages and waits for all confirms.
 fn publish(channel: &Channel, queue: &str, numbers: std::ops::Range<u64>) {
     channel.confirm_select();
     for number in numbers.clone() {
@@ -41,40 +41,41 @@ fn publish(channel: &Channel, queue: &str, numbers: std::ops::Range<u64>) {
         body[..8].copy_from_slice(&number.to_be_bytes());
         let publication = Publication::to_queue(queue, body);
         channel.publish(&publication.with(Properties::persistent()));
-        if number % AT_ONCE == AT_ONCE - 1 || number + 1 == numbers.end {
+        if number % CONFIRM_BATCH == CONFIRM_BATCH - 1 || number + 1 == numbers.end {
             assert!(channel.outcomes().iter().all(|(_, ack)| *ack));
         }
     }
 }
 
-/// Gets all that is ready, in order; what `take` says yes to is settled.
-fn look_through(channel: &Channel, queue: &str, mut take: impl FnMut(u64) -> bool) {
+/// Gets all ready messages in order, and acks those for which `should_ack` returns true.
+fn get_all(channel: &Channel, queue: &str, mut should_ack: impl FnMut(u64) -> bool) {
     while let Some(delivery) = channel.get(queue) {
         let number = delivery.body.first_chunk();
         let number = u64::from_be_bytes(*number.expect("A body begins with its number."));
-        if take(number) {
+        if should_ack(number) {
             channel.ack(&delivery);
         }
     }
 }
 
-/// Settles all but the survivors. The log learns of it a little later, and nobody waits for that.
+/// Acks all but the survivors, without waiting for the acks to be logged.
 fn settle(channel: &Channel, queue: &str) {
-    look_through(channel, queue, |number| number % SURVIVOR_IN != 0);
+    get_all(channel, queue, |number| number % SURVIVOR_IN != 0);
 }
 
-/// Gets all that is ready, in order; it is ready again afterwards.
+/// Returns the numbers of all ready messages in order, and leaves them in the queue.
 fn found_in(broker: &BrokerProcess, queue: &str) -> Vec<u64> {
     let channel = broker.channel();
     let mut found = Vec::new();
-    look_through(&channel, queue, |number| {
+    get_all(&channel, queue, |number| {
         found.push(number);
         false
     });
     found
 }
 
-/// Expects these numbers, in order; of others only those that may have come back. Answers who has.
+/// Checks that the queue is in order, has all of `expected`, and otherwise has only messages from
+/// `may_return`. Returns the messages that reappeared.
 fn expect_numbers(
     broker: &BrokerProcess,
     queue: &str,
@@ -84,17 +85,17 @@ fn expect_numbers(
 ) -> BTreeSet<u64> {
     let found = found_in(broker, queue);
     let in_order = found.windows(2).all(|pair| pair[0] < pair[1]);
-    let there: BTreeSet<u64> = found.iter().copied().collect();
+    let present: BTreeSet<u64> = found.iter().copied().collect();
     let lost = expected
         .iter()
-        .filter(|number| !there.contains(*number))
+        .filter(|number| !present.contains(*number))
         .count();
     let wanted: BTreeSet<u64> = expected.iter().copied().collect();
-    let returned: BTreeSet<u64> = &there - &wanted;
-    let risen = (&returned - may_return).len();
+    let returned: BTreeSet<u64> = &present - &wanted;
+    let reappeared = (&returned - may_return).len();
     assert!(
-        in_order && lost == 0 && risen == 0,
-        "{queue}, {when}: {lost} of {} messages are lost, {risen} have come back that were gone for long, \
+        in_order && lost == 0 && reappeared == 0,
+        "{queue}, {when}: {lost} of {} messages are lost, {reappeared} were acked long ago but reappeared, \
          in order: {in_order}\n{}",
         expected.len(),
         broker.stderr_tail()
@@ -116,14 +117,14 @@ fn declare(broker: &BrokerProcess) {
 
 fn seeded(what: &str) -> (SmallRng, u32) {
     let seed = from_environment("SLUICEMQ_TEST_SEED", rand::random::<u64>());
-    let cuts = from_environment("SLUICEMQ_TEST_CRASH_CYCLES", CUTS);
-    say(&format!("{what}: SLUICEMQ_TEST_SEED={seed}, {cuts} kills"));
-    (SmallRng::seed_from_u64(seed), cuts)
+    let kills = from_environment("SLUICEMQ_TEST_CRASH_CYCLES", KILLS);
+    print_note(&format!("{what}: SLUICEMQ_TEST_SEED={seed}, {kills} kills"));
+    (SmallRng::seed_from_u64(seed), kills)
 }
 
 #[test]
 fn a_recovery_that_is_killed_again_and_again_loses_nothing() {
-    let (mut random, cuts) = seeded("recovery");
+    let (mut random, kills) = seeded("recovery");
     let mut broker = BrokerProcess::start_with(SMALL_FILES);
     declare(&broker);
     for kind in KINDS {
@@ -133,20 +134,20 @@ fn a_recovery_that_is_killed_again_and_again_loses_nothing() {
         publish(&channel, kind, MESSAGES..2 * MESSAGES);
     }
     broker.kill9();
-    for _ in 0..cuts {
-        let after = random.random_range(0..CUT_WITHIN_US);
-        broker.cut_start(Duration::from_micros(after));
+    for _ in 0..kills {
+        let after = random.random_range(0..START_KILL_DELAY_MAX_US);
+        broker.start_and_kill_after(Duration::from_micros(after));
     }
     broker.restart();
     let survivors = (0..MESSAGES).filter(|number| number % SURVIVOR_IN == 0);
     let expected: Vec<u64> = survivors.chain(MESSAGES..2 * MESSAGES).collect();
     for kind in KINDS {
-        let gone_for_long = BTreeSet::new();
+        let none_may_return = BTreeSet::new();
         expect_numbers(
             &broker,
             kind,
             &expected,
-            &gone_for_long,
+            &none_may_return,
             "after the last start",
         );
     }
@@ -154,35 +155,35 @@ fn a_recovery_that_is_killed_again_and_again_loses_nothing() {
 
 #[test]
 fn a_compaction_that_is_killed_again_and_again_loses_nothing() {
-    let (mut random, cuts) = seeded("compaction");
+    let (mut random, kills) = seeded("compaction");
     let mut broker = BrokerProcess::start_with(SMALL_FILES);
     declare(&broker);
     let mut expected = Vec::new();
     let mut returned: [BTreeSet<u64>; 2] = Default::default();
-    for cut in 0..u64::from(cuts) {
-        let numbers = cut * MESSAGES / 4..(cut + 1) * MESSAGES / 4;
+    for kill in 0..u64::from(kills) {
+        let numbers = kill * MESSAGES / 4..(kill + 1) * MESSAGES / 4;
         expected.extend(numbers.clone().filter(|number| number % SURVIVOR_IN == 0));
         for kind in KINDS {
             let channel = broker.channel();
             publish(&channel, kind, numbers.clone());
         }
-        // What was not settled before goes to segments with the rest, so it is compacted with it.
+        // Survivors of earlier rounds move to segments with the rest, and are compacted with them.
         for kind in KINDS {
             let channel = broker.channel();
             settle(&channel, kind);
         }
-        let after = random.random_range(0..COMPACTED_WITHIN_US);
+        let after = random.random_range(0..ACK_KILL_DELAY_MAX_US);
         thread::sleep(Duration::from_micros(after));
         broker.kill9();
         broker.restart();
         for (kind, returned) in KINDS.into_iter().zip(&mut returned) {
-            // What was settled just before the kill, for the first time or once more.
+            // These were acked just before the kill, for the first time or again.
             returned.extend(numbers.clone());
-            let when = format!("after kill {cut}");
+            let when = format!("after kill {kill}");
             *returned = expect_numbers(&broker, kind, &expected, returned, &when);
         }
     }
     let left = broker.disk_bytes();
     let live = 2 * expected.len() as u64 * BODY_BYTES as u64;
-    say(&format!("{live} octets live, {left} on disk"));
+    print_note(&format!("{live} bytes live, {left} on disk"));
 }

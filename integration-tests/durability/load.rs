@@ -1,5 +1,5 @@
-//! Publishers and consumers that run until their broker dies, and write down what they saw.
-//! Each has a connection and a thread of its own; the end of the socket is the end of its work.
+//! Publishers and consumers that record what they see until the broker is killed. Each has its own
+//! connection and thread, and stops when its socket closes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,11 +15,11 @@ use crate::oracle::{Found, Id, Seen};
 
 /// Publishes of one publisher that wait for their confirms at once.
 const UNCONFIRMED_MAX: usize = 300;
-/// How long a client waits for the socket before it looks at its work again.
-const TURN: Duration = Duration::from_millis(2);
+/// How long a client waits for input before it continues its loop.
+const POLL_TIMEOUT: Duration = Duration::from_millis(2);
 /// Unacked messages of one consumer.
 const PREFETCH: u16 = 100;
-/// One message in so many is a large one.
+/// On average, one in this many messages is large.
 const LARGE_ONE_IN: u32 = 60;
 
 /// The id at the head of a body.
@@ -30,8 +30,8 @@ pub(super) fn id_of(body: &[u8]) -> Id {
         .expect("An id.");
     let (publisher, number) = head.split_at(4);
     Id {
-        publisher: u32::from_be_bytes(publisher.try_into().expect("Four octets.")),
-        number: u64::from_be_bytes(number.try_into().expect("Eight octets.")),
+        publisher: u32::from_be_bytes(publisher.try_into().expect("Four bytes.")),
+        number: u64::from_be_bytes(number.try_into().expect("Eight bytes.")),
     }
 }
 
@@ -45,14 +45,14 @@ fn body_of(id: Id, random: &mut SmallRng) -> Vec<u8> {
     let mut body = Vec::with_capacity(length);
     body.extend(id.publisher.to_be_bytes());
     body.extend(id.number.to_be_bytes());
-    // The rest follows from the id, so that a mixed-up body shows.
+    // The padding is derived from the id, so that corruption can be detected.
     let filling = id.number.to_le_bytes()[0] ^ id.publisher.to_le_bytes()[0];
     body.resize(length, filling);
     body
 }
 
-/// Checks that a body is whole.
-fn is_whole(body: &[u8]) -> bool {
+/// Whether a body's padding matches its id.
+fn is_intact(body: &[u8]) -> bool {
     let id = id_of(body);
     let filling = id.number.to_le_bytes()[0] ^ id.publisher.to_le_bytes()[0];
     body[12..].iter().all(|octet| *octet == filling)
@@ -64,7 +64,7 @@ pub(super) struct Publisher {
     queue: String,
     publisher: u32,
     next: u64,
-    /// One message in so many is transient; 0 for none.
+    /// On average, one in this many messages is transient; 0 for none.
     transient_one_in: u32,
 }
 
@@ -98,16 +98,16 @@ impl Publisher {
             } else {
                 random.random_range(1..=room.min(40))
             };
-            let mut octets = Vec::new();
+            let mut bytes = Vec::new();
             for _ in 0..count {
-                octets.extend(self.next_message(random, &mut seen));
+                bytes.extend(self.next_message(random, &mut seen));
                 // Confirm numbers count from 1, ours from 0.
                 open.insert(self.next);
             }
-            if self.connection.try_send_bytes(&octets).is_err() {
+            if self.connection.try_send_bytes(&bytes).is_err() {
                 return self.finish(seen, &mut open);
             }
-            if !self.take_confirms(TURN, &mut open, &mut seen) {
+            if !self.take_confirms(POLL_TIMEOUT, &mut open, &mut seen) {
                 return seen;
             }
         }
@@ -133,11 +133,11 @@ impl Publisher {
 
     /// Takes the confirms that came before the socket ended.
     fn finish(&self, mut seen: Seen, open: &mut BTreeSet<u64>) -> Seen {
-        while self.take_confirms(TURN, open, &mut seen) && !open.is_empty() {}
+        while self.take_confirms(POLL_TIMEOUT, open, &mut seen) && !open.is_empty() {}
         seen
     }
 
-    /// Takes what comes within `limit`; false when the socket has ended.
+    /// Records the confirms that arrive within `limit`. Returns false if the socket is closed.
     fn take_confirms(&self, limit: Duration, open: &mut BTreeSet<u64>, seen: &mut Seen) -> bool {
         let deadline = Instant::now() + limit;
         loop {
@@ -150,7 +150,7 @@ impl Publisher {
             };
             assert_eq!(
                 method.name, "basic.ack",
-                "a publisher hears acks only; came {method:?}"
+                "a publisher receives only acks; got {method:?}"
             );
             let (tag, multiple) = (method.number(0), method.bit(1));
             let from = if multiple { 1 } else { tag };
@@ -180,37 +180,37 @@ impl Consumer {
         Consumer { connection }
     }
 
-    /// Takes and settles messages until the socket ends: most are acked, some discarded, some given
-    /// back, some held.
+    /// Consumes until the socket closes. Most messages are acked; the others are rejected, requeued
+    /// or left unacked.
     pub(super) fn run(self, random: &mut SmallRng) -> Seen {
         let mut seen = Seen::default();
-        let mut held: BTreeMap<u64, Id> = BTreeMap::new();
+        let mut unacked: BTreeMap<u64, Id> = BTreeMap::new();
         loop {
-            match self.connection.receive(TURN) {
+            match self.connection.receive(POLL_TIMEOUT) {
                 None | Some(Incoming::Heartbeat) => {}
                 Some(Incoming::Gone) => return seen,
                 Some(Incoming::Method {
                     method, content, ..
                 }) => {
-                    assert_eq!(method.name, "basic.deliver", "came {method:?}");
+                    assert_eq!(method.name, "basic.deliver", "got {method:?}");
                     let body = content.expect("A delivery has content.").body;
                     assert!(
-                        is_whole(&body),
-                        "the body of {:?} is mixed up",
+                        is_intact(&body),
+                        "the body of {:?} is corrupt",
                         id_of(&body)
                     );
                     seen.delivered.push((id_of(&body), method.bit(2)));
-                    held.insert(method.number(1), id_of(&body));
+                    unacked.insert(method.number(1), id_of(&body));
                 }
             }
-            if held.len() > usize::from(PREFETCH) / 2 || random.random_range(0..4) == 0 {
-                self.settle_some(&mut held, random, &mut seen);
+            if unacked.len() > usize::from(PREFETCH) / 2 || random.random_range(0..4) == 0 {
+                self.settle_some(&mut unacked, random, &mut seen);
             }
         }
     }
 
-    fn settle_some(&self, held: &mut BTreeMap<u64, Id>, random: &mut SmallRng, seen: &mut Seen) {
-        let tags: Vec<u64> = held.keys().copied().collect();
+    fn settle_some(&self, unacked: &mut BTreeMap<u64, Id>, random: &mut SmallRng, seen: &mut Seen) {
+        let tags: Vec<u64> = unacked.keys().copied().collect();
         if tags.is_empty() {
             return;
         }
@@ -222,12 +222,12 @@ impl Consumer {
             8 => (basic_nack(tag, false, true), false),
             _ => (basic_nack(tag, true, true), true),
         };
-        let gives_back = method.name == "basic.nack";
+        let requeues = method.name == "basic.nack";
         let from = if multiple { 0 } else { tag };
-        let settled: Vec<u64> = held.range(from..=tag).map(|(tag, _)| *tag).collect();
-        // Written down first: the broker may act on it whatever the socket says afterwards.
-        for id in settled.iter().filter_map(|tag| held.remove(tag)) {
-            if gives_back {
+        let settled: Vec<u64> = unacked.range(from..=tag).map(|(tag, _)| *tag).collect();
+        // Record this before sending: the broker may act on it even if the write fails.
+        for id in settled.iter().filter_map(|tag| unacked.remove(tag)) {
+            if requeues {
                 seen.requeued.push(id);
             } else {
                 seen.acked.push(id);
@@ -237,8 +237,8 @@ impl Consumer {
     }
 }
 
-/// Takes every message out of a queue after a restart, in its order; most are acked, the others go
-/// back when the connection ends. Tells what was found and which of it was acked.
+/// Receives every message of a queue in order after a restart. Most are acked, and the rest are
+/// requeued when the connection closes. Returns all messages, and the ids of the acked ones.
 pub(super) fn drain(
     address: SocketAddr,
     queue: &str,
@@ -256,8 +256,8 @@ pub(super) fn drain(
             panic!("{queue} had {ready} messages ready; only {n} came, and {left} are ready now");
         };
         assert!(
-            is_whole(&delivery.body),
-            "the body of {:?} is mixed up",
+            is_intact(&delivery.body),
+            "the body of {:?} is corrupt",
             id_of(&delivery.body)
         );
         let id = id_of(&delivery.body);
@@ -270,7 +270,7 @@ pub(super) fn drain(
             acked.push(id);
         }
     }
-    // What was ready is all there is.
+    // No more messages may arrive than were reported as ready.
     channel.expect_no_delivery();
     connection.close();
     (found, acked)

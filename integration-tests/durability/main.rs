@@ -1,5 +1,5 @@
-//! Durability: what was confirmed is there after kill -9, TERM and a long run of messages.
-//! Looks at a broker of its own through sockets, processes and the size of its data directory.
+//! Durability tests: confirmed messages survive kill -9, SIGTERM and sustained load. Each test
+//! starts its own broker and observes its sockets, its process and its disk usage.
 
 mod crash;
 mod deleted_vhost;
@@ -21,9 +21,9 @@ use std::env;
 use std::str::FromStr;
 
 /// A number from the environment, for longer runs than the usual ones.
-fn from_environment<T: FromStr>(name: &str, usual: T) -> T {
+fn from_environment<T: FromStr>(name: &str, default: T) -> T {
     let Ok(text) = env::var(name) else {
-        return usual;
+        return default;
     };
     text.parse()
         .unwrap_or_else(|_| panic!("{name}={text} is not a number"))

@@ -109,8 +109,8 @@ impl Load {
             let message =
                 Publication::new("events", QUEUES[number as usize % 2], number.to_string());
             let message = message.with(Properties::persistent());
-            let octets = encode_publish(1, &message, connection.frame_max());
-            connection.try_send_bytes(&octets).ok()?;
+            let bytes = encode_publish(1, &message, connection.frame_max());
+            connection.try_send_bytes(&bytes).ok()?;
             connection.wait_within(1, &["basic.ack"], TIMEOUT).ok()?;
             if confirmed.send(number).is_err() {
                 // The test has failed.

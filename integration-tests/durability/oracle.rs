@@ -1,5 +1,5 @@
-//! The oracle of the crash test: what may, must and must not be in a queue after a crash, from what
-//! its publishers and consumers saw before. Knows message ids and promises, no sockets.
+//! The oracle of the crash test. From what publishers and consumers saw before a crash, it derives
+//! which messages may, must and must not be in the queue afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ pub(super) struct Id {
 #[derive(Clone, Copy, Debug, Default)]
 struct Record {
     confirmed: bool,
-    /// An ack or a discard was sent; nobody knows whether it was kept.
+    /// An ack or a reject was sent, which the broker may or may not have stored.
     ack_sent: bool,
-    /// It was handed out at least once.
+    /// It was delivered at least once.
     delivered: bool,
     /// A drain after a crash did not find it: it must never come again.
     gone: bool,
-    /// Transient: a crash ends it.
+    /// It was published as transient.
     transient: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    /// Takes in what happened between two crashes; tells what was wrong already then.
+    /// Records what clients saw between two crashes, and returns the violations in it.
     pub(super) fn record_load(&mut self, seen: &[Seen]) -> Vec<String> {
         let mut violations = Vec::new();
         for (id, transient) in seen.iter().flat_map(|seen| &seen.published) {
@@ -76,14 +76,14 @@ impl Oracle {
             let times = 1 + returns.get(&id).copied().unwrap_or_default();
             if flags.len() > times {
                 violations.push(format!(
-                    "{id:?} was delivered {} times for {times}",
+                    "{id:?} was delivered {} times, expected at most {times}",
                     flags.len()
                 ));
             }
             let fresh = flags.iter().filter(|redelivered| !**redelivered).count();
             if fresh > 1 || (record.delivered && record.ack_sent && fresh > 0) {
                 violations.push(format!(
-                    "{id:?} was delivered as if for the first time, again"
+                    "{id:?} was delivered again without the redelivered flag"
                 ));
             }
             if record.gone {
@@ -108,10 +108,10 @@ impl Oracle {
     /// `transient_kept` for a queue that keeps every message.
     pub(super) fn check_queue(&mut self, found: &[Found], transient_kept: bool) -> Vec<String> {
         let mut violations = Vec::new();
-        let mut there = BTreeSet::new();
+        let mut present = BTreeSet::new();
         let mut last: BTreeMap<u32, u64> = BTreeMap::new();
         for Found { id, redelivered } in found {
-            if !there.insert(*id) {
+            if !present.insert(*id) {
                 violations.push(format!("{id:?} is there twice"));
             }
             let Some(record) = self.records.get(id) else {
@@ -126,19 +126,19 @@ impl Oracle {
             }
             if record.ack_sent && !redelivered {
                 violations.push(format!(
-                    "{id:?} was acked and is back without being redelivered"
+                    "{id:?} was acked and is back without the redelivered flag"
                 ));
             }
             if !record.delivered {
                 let before = last.insert(id.publisher, id.number);
                 if before.is_some_and(|before| before > id.number) {
-                    violations.push(format!("{id:?} comes behind {before:?} of its publisher"));
+                    violations.push(format!("{id:?} comes after {before:?} of its publisher"));
                 }
             }
         }
         for (id, record) in &mut self.records {
-            if there.contains(id) {
-                // Whatever was confirmed or not, from here on it is known to be kept.
+            if present.contains(id) {
+                // It survived a crash, so from now on it counts as confirmed.
                 record.confirmed = true;
                 record.ack_sent = false;
                 continue;
@@ -225,12 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn doubles_disorder_and_inventions_are_noticed() {
+    fn duplicate_reordered_and_unknown_messages_are_noticed() {
         let twice = [found(ONE, false), found(ONE, false), found(TWO, false)];
         assert_eq!(oracle(&[ONE, TWO], &[]).check_queue(&twice, false).len(), 1);
-        let turned = [found(TWO, false), found(ONE, false)];
+        let reordered = [found(TWO, false), found(ONE, false)];
         assert_eq!(
-            oracle(&[ONE, TWO], &[]).check_queue(&turned, false).len(),
+            oracle(&[ONE, TWO], &[])
+                .check_queue(&reordered, false)
+                .len(),
             1
         );
         let invented = [found(

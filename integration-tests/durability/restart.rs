@@ -1,4 +1,4 @@
-//! What a restart keeps beside messages in flight, and what it ends.
+//! Which definitions and messages survive a restart, and which do not.
 
 use integration_tests::request::{exchange_bind, exchange_declare, queue_declare};
 use integration_tests::{
@@ -18,7 +18,7 @@ const ENDS: [(&str, End); 2] = [
 ];
 
 /// Runs a test once for each way to end a broker: `before` it ends and `after` it is back.
-fn over_restart(before: impl Fn(&Channel), after: impl Fn(&Channel, &str)) {
+fn across_restart(before: impl Fn(&Channel), after: impl Fn(&Channel, &str)) {
     for (name, end) in ENDS {
         let mut broker = BrokerProcess::start();
         before(&broker.channel());
@@ -30,15 +30,15 @@ fn over_restart(before: impl Fn(&Channel), after: impl Fn(&Channel, &str)) {
 
 /// Whether a passive declare finds what it asks for.
 fn exists(channel: &Channel, method: &Method) -> bool {
-    let asking = channel.connection().channel(99);
-    asking.send(method);
+    let probe = channel.connection().channel(99);
+    probe.send(method);
     let answer = format!("{}-ok", method.name);
-    let patience = integration_tests::connection::TIMEOUT;
-    let came = channel.connection().wait_within(99, &[&answer], patience);
-    if came.is_ok() {
-        asking.close();
+    let timeout = integration_tests::connection::TIMEOUT;
+    let received = channel.connection().wait_within(99, &[&answer], timeout);
+    if received.is_ok() {
+        probe.close();
     }
-    came.is_ok()
+    received.is_ok()
 }
 
 fn queue(name: &str) -> Method {
@@ -51,8 +51,8 @@ fn exchange(name: &str) -> Method {
 
 // amqp 1.6.2.1, 1.7.2.1: durable
 #[test]
-fn durable_things_stay_and_transient_things_go() {
-    over_restart(
+fn durable_queues_and_all_exchanges_survive_but_transient_queues_do_not() {
+    across_restart(
         |channel| {
             channel.declare(&QueueSpec::durable("stays"));
             channel.declare(&QueueSpec::quorum("stays.quorum"));
@@ -80,8 +80,8 @@ fn durable_things_stay_and_transient_things_go() {
 
 // amqp 1.7.2.3: bindings of durable queues to durable exchanges are durable.
 #[test]
-fn bindings_of_durable_things_stay() {
-    over_restart(
+fn durable_bindings_survive() {
+    across_restart(
         |channel| {
             channel.declare_exchange(&ExchangeSpec::durable("source", "topic"));
             channel.declare_exchange(&ExchangeSpec::durable("between", "fanout"));
@@ -106,8 +106,8 @@ fn bindings_of_durable_things_stay() {
 
 // amqp 1.8.1: delivery mode
 #[test]
-fn persistent_messages_stay_and_transient_ones_go() {
-    over_restart(
+fn persistent_messages_survive_and_transient_ones_do_not() {
+    across_restart(
         |channel| {
             channel.declare(&QueueSpec::durable("mixed"));
             channel.confirm_select();
@@ -135,7 +135,7 @@ fn persistent_messages_stay_and_transient_ones_go() {
 // rabbitmq: a quorum queue keeps every message.
 #[test]
 fn a_quorum_queue_keeps_transient_messages_too() {
-    over_restart(
+    across_restart(
         |channel| {
             channel.declare(&QueueSpec::quorum("kept"));
             assert!(channel.publish_confirmed(&Publication::to_queue("kept", "transient")));
@@ -160,7 +160,7 @@ fn properties_and_large_bodies_stay_as_they_were() {
         vec![2u8; 9_000],
         vec![3u8; 100],
     ];
-    over_restart(
+    across_restart(
         |channel| {
             for (name, kind) in [("rich.classic", "classic"), ("rich.quorum", "quorum")] {
                 channel.declare(&QueueSpec::durable(name).argument("x-queue-type", kind));
@@ -173,18 +173,25 @@ fn properties_and_large_bodies_stay_as_they_were() {
         |channel, end| {
             for name in ["rich.classic", "rich.quorum"] {
                 for body in &bodies {
-                    let came = channel.get_soon(name);
-                    assert!(came.body == *body, "{end}: {name}: a body has changed");
+                    let received = channel.get_soon(name);
+                    assert!(received.body == *body, "{end}: {name}: a body has changed");
                     // A queue may count deliveries in the headers of its own messages.
                     assert_eq!(
-                        came.properties.content_type, properties.content_type,
+                        received.properties.content_type, properties.content_type,
                         "{end}"
                     );
-                    assert_eq!(came.properties.message_id, properties.message_id, "{end}");
-                    assert_eq!(came.properties.timestamp, properties.timestamp, "{end}");
-                    assert_eq!(came.properties.get("key"), properties.get("key"), "{end}");
                     assert_eq!(
-                        came.properties.get("number"),
+                        received.properties.message_id, properties.message_id,
+                        "{end}"
+                    );
+                    assert_eq!(received.properties.timestamp, properties.timestamp, "{end}");
+                    assert_eq!(
+                        received.properties.get("key"),
+                        properties.get("key"),
+                        "{end}"
+                    );
+                    assert_eq!(
+                        received.properties.get("number"),
                         properties.get("number"),
                         "{end}"
                     );
@@ -194,10 +201,10 @@ fn properties_and_large_bodies_stay_as_they_were() {
     );
 }
 
-// rabbitmq: settled messages stay settled once their queue said so.
+// rabbitmq: a removal is durable once the broker has replied to it.
 #[test]
 fn what_a_purge_or_a_delete_removed_stays_removed() {
-    over_restart(
+    across_restart(
         |channel| {
             for (name, kind) in [("emptied.classic", "classic"), ("emptied.quorum", "quorum")] {
                 let spec = QueueSpec::durable(name).argument("x-queue-type", kind);
@@ -220,8 +227,8 @@ fn what_a_purge_or_a_delete_removed_stays_removed() {
 
 // rabbitmq: a queue that was deleted stays deleted.
 #[test]
-fn deleted_things_stay_deleted() {
-    over_restart(
+fn deleted_queues_and_exchanges_stay_deleted() {
+    across_restart(
         |channel| {
             for name in ["deleted.classic", "deleted.quorum"] {
                 let kind = name.trim_start_matches("deleted.");
@@ -245,7 +252,7 @@ fn deleted_things_stay_deleted() {
 #[test]
 fn queue_arguments_stay_in_force() {
     let spec = QueueSpec::durable("limited").argument("x-max-length", 2);
-    over_restart(
+    across_restart(
         |channel| {
             channel.declare(&spec);
             channel.put_all("limited", ["a", "b"]);
@@ -258,10 +265,10 @@ fn queue_arguments_stay_in_force() {
     );
 }
 
-// rabbitmq: an expiration goes on over a restart.
+// rabbitmq: a message's TTL keeps running across a restart.
 #[test]
 fn messages_expire_over_a_restart() {
-    over_restart(
+    across_restart(
         |channel| {
             for name in ["brief.classic", "brief.quorum"] {
                 let kind = name.trim_start_matches("brief.");
@@ -281,28 +288,28 @@ fn messages_expire_over_a_restart() {
 
 // rabbitmq: the first user is made once and stays.
 #[test]
-fn users_stay() {
+fn users_survive() {
     for (name, end) in ENDS {
         let first = [
             ("RABBITMQ_DEFAULT_USER", "carol"),
             ("RABBITMQ_DEFAULT_PASS", "secret"),
         ];
-        let mut broker = BrokerProcess::start_in(&[], &first);
+        let mut broker = BrokerProcess::start_with_env(&[], &first);
         let carol = Login::of("carol", "secret");
         let channel = Connection::open_as(broker.address(), &carol).channel(1);
         channel.declare(&QueueSpec::durable("hers"));
         end(&mut broker);
-        broker.forget_environment();
+        broker.clear_environment();
         broker.restart();
         let channel = Connection::open_as(broker.address(), &carol).channel(1);
         assert!(exists(&channel, &queue("hers")), "{name}");
     }
 }
 
-// rabbitmq: a redelivery says so, a restart in between or not.
+// rabbitmq: unacked messages are requeued by a restart.
 #[test]
 fn unacked_messages_are_back_after_a_restart() {
-    over_restart(
+    across_restart(
         |channel| {
             for name in ["held.classic", "held.quorum"] {
                 let kind = name.trim_start_matches("held.");
@@ -322,7 +329,7 @@ fn unacked_messages_are_back_after_a_restart() {
     );
 }
 
-// One message at a time: each confirm is kept by itself, with nothing behind it to push it out.
+// Publishes one message at a time, so that no later write can flush it to disk.
 #[test]
 fn a_single_confirmed_message_survives_kill_9_at_once() {
     let mut broker = BrokerProcess::start();
@@ -352,14 +359,14 @@ fn a_second_broker_on_the_same_data_is_refused() {
     let broker = BrokerProcess::start();
     let channel = broker.channel();
     channel.declare(&QueueSpec::durable("mine"));
-    let refusal = broker.second_start();
+    let refusal = broker.run_second_broker();
     assert!(
         !refusal.status.success(),
-        "expected a refusal; came {refusal:?}"
+        "expected a refusal; got {refusal:?}"
     );
-    let said = String::from_utf8_lossy(&refusal.stderr);
-    let has_panicked = said.contains("panicked");
-    assert!(!has_panicked, "{said}");
+    let stderr = String::from_utf8_lossy(&refusal.stderr);
+    let has_panicked = stderr.contains("panicked");
+    assert!(!has_panicked, "{stderr}");
     channel.put_all("mine", ["still served"]);
 }
 
@@ -392,7 +399,7 @@ fn a_relaxed_redeclaration_keeps_a_quorum_queue_and_still_compares_its_limits() 
 #[test]
 fn binary_routing_keys_and_a_queue_with_the_master_locator_are_kept() {
     let keys = [&[0xFF; 255][..], "\u{F7E9}".as_bytes()];
-    over_restart(
+    across_restart(
         |channel| {
             let spec = QueueSpec::durable("keys").argument("x-queue-master-locator", "random");
             channel.declare(&spec);

@@ -69,7 +69,7 @@ fn expect_one_copy_in_each_target(channel: &Channel) {
     assert_eq!(channel.take_retried("audit", TEXTS.len()), TEXTS);
 }
 
-/// Moves the messages of `source`; answers how many went and how many stay.
+/// Moves the messages of `source`, and returns how many were moved and how many refused.
 fn move_to(broker: &BrokerProcess, to: &serde_json::Value) -> (Option<u64>, Option<u64>) {
     let http = broker.http();
     let request = json!({ "to": to });
@@ -105,7 +105,7 @@ fn a_retried_message_enters_a_history_once() {
     channel.call(&exchange_bind("history", "fan", ""));
     delay_all(&channel);
     assert_eq!(channel.take_retried("full", TEXTS.len()), TEXTS);
-    // Without a way to it, a message that is still being confirmed cannot reach the new queue by a retry.
+    // Unbind, so that the retry of a still unconfirmed message cannot reach the new queue.
     channel.call(&exchange_unbind("history", "fan", ""));
     channel.declare(&QueueSpec::durable("late"));
     channel.bind("late", "history", "");

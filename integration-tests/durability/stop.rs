@@ -1,4 +1,4 @@
-//! TERM: the broker says good-bye with 320, keeps what it confirmed and exits with 0.
+//! On SIGTERM the broker closes connections with 320, keeps confirmed messages and exits with 0.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use integration_tests::{
 
 /// Publishes sent before TERM.
 const PUBLISHES: u64 = 20_000;
-/// TERM comes when so many are confirmed.
+/// The number of confirms after which SIGTERM is sent.
 const CONFIRMED_BEFORE_TERM: usize = 500;
 
 /// The close of a broker that shuts down.
@@ -33,8 +33,8 @@ fn idle_connections_are_closed_with_320_and_the_broker_exits_with_0() {
     for connection in &connections {
         assert_eq!(connection.expect_close(0), shutdown());
     }
-    let status = broker.wait_for_end();
-    assert!(is_clean_exit(status), "expected exit code 0; came {status}");
+    let status = broker.wait_for_exit();
+    assert!(is_clean_exit(status), "expected exit code 0; got {status}");
 }
 
 #[test]
@@ -55,10 +55,10 @@ fn unfinished_http_requests_do_not_hold_up_a_stop() {
     assert_eq!(&answer, b"HTTP/1.1 100");
     // A stop that waits for them runs into `shutdown.drain_timeout` and exits with 75.
     let status = broker.terminate();
-    assert!(is_clean_exit(status), "expected exit code 0; came {status}");
+    assert!(is_clean_exit(status), "expected exit code 0; got {status}");
 }
 
-// rabbitmq: what a confirm promises holds over a shutdown.
+// rabbitmq: confirmed messages survive a shutdown.
 #[test]
 fn a_publisher_in_flight_keeps_what_was_confirmed() {
     for kind in ["classic", "quorum"] {
@@ -69,19 +69,19 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
         channel.declare(&spec);
         channel.confirm_select();
         let mut confirmed = BTreeSet::new();
-        let mut shown = false;
+        let mut term_sent = false;
         let mut sent = 0;
         let close = loop {
-            // A broker that is ending may stop reading: nobody insists.
+            // A stopping broker may no longer read, so failed writes are ignored.
             if sent < PUBLISHES {
                 let publication = Publication::to_queue("flight", sent.to_string());
                 let publication = publication.with(Properties::persistent());
-                let octets = integration_tests::connection::encode_publish(
+                let bytes = integration_tests::connection::encode_publish(
                     1,
                     &publication,
                     connection.frame_max(),
                 );
-                sent += u64::from(connection.try_send_bytes(&octets).is_ok());
+                sent += u64::from(connection.try_send_bytes(&bytes).is_ok());
             }
             let limit = if sent < PUBLISHES {
                 std::time::Duration::ZERO
@@ -97,11 +97,11 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
                 Some(Incoming::Method { method, .. }) if method.name == "connection.close" => {
                     break method;
                 }
-                came => panic!("{kind}: expected confirms and a close; came {came:?}"),
+                received => panic!("{kind}: expected confirms and a close; got {received:?}"),
             }
-            if !shown && confirmed.len() >= CONFIRMED_BEFORE_TERM {
+            if !term_sent && confirmed.len() >= CONFIRMED_BEFORE_TERM {
                 broker.send_term();
-                shown = true;
+                term_sent = true;
             }
         };
         assert_eq!(
@@ -113,33 +113,33 @@ fn a_publisher_in_flight_keeps_what_was_confirmed() {
             0,
             &integration_tests::Method::new("connection.close-ok", vec![]),
         );
-        let status = broker.wait_for_end();
+        let status = broker.wait_for_exit();
         assert!(
             is_clean_exit(status),
-            "{kind}: expected exit code 0; came {status}"
+            "{kind}: expected exit code 0; got {status}"
         );
         broker.restart();
         let channel = broker.channel();
-        let there: Vec<u64> = channel
+        let kept: Vec<u64> = channel
             .take_all("flight")
             .iter()
             .map(|text| text.parse().expect("A number was published."))
             .collect();
-        let wanted: Vec<u64> = (0..there.len() as u64).collect();
+        let wanted: Vec<u64> = (0..kept.len() as u64).collect();
         assert_eq!(
-            there, wanted,
+            kept, wanted,
             "{kind}: the messages kept are the first ones, in order"
         );
         let last = confirmed.last().copied().unwrap_or_default();
         assert!(
-            last <= there.len() as u64,
+            last <= kept.len() as u64,
             "{kind}: {last} confirmed, {} there",
-            there.len()
+            kept.len()
         );
     }
 }
 
-// rabbitmq: unacked messages go back at a shutdown.
+// rabbitmq: a shutdown requeues unacked messages.
 #[test]
 fn a_consumer_in_flight_loses_nothing() {
     for kind in ["classic", "quorum"] {
@@ -155,19 +155,19 @@ fn a_consumer_in_flight_loses_nothing() {
         let status = broker.terminate();
         assert!(
             is_clean_exit(status),
-            "{kind}: expected exit code 0; came {status}"
+            "{kind}: expected exit code 0; got {status}"
         );
         broker.restart();
         let channel = broker.channel();
-        let mut there = channel.take_all("held");
-        there.sort_by_key(|text| text.parse::<u32>().ok());
-        assert_eq!(there, texts, "{kind}");
+        let mut kept = channel.take_all("held");
+        kept.sort_by_key(|text| text.parse::<u32>().ok());
+        assert_eq!(kept, texts, "{kind}");
     }
 }
 
-// A broker that is ending takes nobody in any more.
+// The listener is closed after a shutdown.
 #[test]
-fn a_stopped_broker_listens_no_more() {
+fn a_stopped_broker_refuses_connections() {
     let mut broker = BrokerProcess::start();
     let address = broker.address();
     broker.terminate();

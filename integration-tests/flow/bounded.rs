@@ -1,5 +1,5 @@
-//! Clients that ignore everything: memory stays within the sum of the budgets, and whoever shares
-//! their connection lives.
+//! Publishers that ignore flow control: memory stays within the sum of the budgets, and consumers
+//! on the same connection keep working.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -11,38 +11,38 @@ use crate::declare;
 
 const MIB: u64 = 1 << 20;
 const BODY_BYTES: usize = 256 << 10;
-/// What each flood would like to send.
+/// How much each publisher tries to send.
 const FLOOD_BYTES: u64 = 400 * MIB;
 
-/// What a broker may grow by: what is parked in memory, what is staged for the journal, buffers of
-/// sockets and of the allocator.
+/// The allowed memory growth: parked messages, data staged for the journal, and socket and
+/// allocator buffers.
 const GROWTH_MAX: u64 = 4 * MIB + 64 * MIB + 32 * MIB;
 
-/// Sends bodies until all are out, nothing goes out for a while, or the broker ends it. Answers the
-/// bytes that went.
+/// Publishes until everything is sent, a write times out or the broker closes the connection.
+/// Returns the number of bytes sent.
 fn flood(connection: Connection, confirm: bool) -> u64 {
     let channel = connection.channel(1);
     if confirm {
         channel.confirm_select();
     }
-    let octets = encode_publish(
+    let bytes = encode_publish(
         1,
         &Publication::to_queue("q", vec![b'x'; BODY_BYTES]),
         connection.frame_max(),
     );
     drop(channel);
     let mut stream = connection.into_stream();
-    let patience = Some(Duration::from_secs(2));
+    let timeout = Some(Duration::from_secs(2));
     stream
-        .set_write_timeout(patience)
+        .set_write_timeout(timeout)
         .expect("A timeout above zero can be set.");
     let mut sent = 0;
     while sent < FLOOD_BYTES {
-        // A part may have gone: it is not counted, and nothing follows it.
-        if stream.write_all(&octets).is_err() {
+        // A partial write is not counted, and nothing is sent after it.
+        if stream.write_all(&bytes).is_err() {
             break;
         }
-        sent += octets.len() as u64;
+        sent += bytes.len() as u64;
     }
     sent
 }
@@ -69,7 +69,7 @@ fn a_publisher_that_ignores_everything_is_not_read_and_costs_little_memory() {
 }
 
 #[test]
-fn a_publisher_that_shares_its_connection_with_a_consumer_fills_its_disk_part_at_most() {
+fn exceeding_the_parking_budget_closes_only_the_publishing_channel() {
     let broker = BrokerProcess::start_with(&["flow.park_disk=16MiB", "flow.grace=1s"]);
     let control = broker.channel();
     declare(&control, "q", 1, 0);
@@ -79,12 +79,12 @@ fn a_publisher_that_shares_its_connection_with_a_consumer_fills_its_disk_part_at
     let (publisher, consumer) = (connection.channel(1), connection.channel(2));
     consumer.consume(&ConsumerSpec::of("mine"));
     let body = vec![b'x'; BODY_BYTES];
-    // The close comes when more than both parts have come, and the grace is over.
+    // The channel is closed once both parking budgets are exceeded and the grace period is over.
     let end = Instant::now() + Duration::from_secs(30);
     let close = loop {
         assert!(Instant::now() < end, "the channel must be closed");
-        let came = connection.wait_within(1, &["channel.close"], Duration::from_millis(1));
-        match came {
+        let received = connection.wait_within(1, &["channel.close"], Duration::from_millis(1));
+        match received {
             Ok((close, _)) => break close,
             Err(_) => publisher.publish(&Publication::to_queue("q", &body)),
         }
@@ -112,21 +112,21 @@ fn a_channel_that_stops_publishing_after_a_dropped_message_is_closed_too() {
 }
 
 #[test]
-fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
+fn the_memory_alarm_clears_when_the_queue_that_caused_it_is_purged() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
     let control = broker.channel();
     control.declare(&QueueSpec::quorum("deep"));
-    // The smaller the messages, the more of the memory is what the broker knows of them.
+    // With tiny messages, most of the memory is per-message bookkeeping.
     let connection = broker.connect();
     let message = Publication::to_queue("deep", "x");
-    let octets = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
+    let bytes = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
     drop(connection.channel(1));
     let mut stream = connection.into_stream();
-    let patience = Some(Duration::from_secs(2));
+    let timeout = Some(Duration::from_secs(2));
     stream
-        .set_write_timeout(patience)
+        .set_write_timeout(timeout)
         .expect("A timeout above zero can be set.");
-    while stream.write_all(&octets).is_ok() {}
+    while stream.write_all(&bytes).is_ok() {}
     drop(stream);
     control.purge("deep");
     let publisher = broker.channel();
@@ -134,15 +134,20 @@ fn the_alarm_of_memory_ends_when_the_queue_that_filled_it_is_empty() {
     assert!(publisher.publish_confirmed(&Publication::to_queue("deep", "y")));
 }
 
-/// How long the long flood lasts; a shorter one shows the same sooner.
+/// Returns the duration of the long test. A shorter run checks the same bounds.
 fn flood_time() -> Duration {
     let seconds = std::env::var("SLUICEMQ_TEST_FLOOD_SECONDS").ok();
     let seconds = seconds.and_then(|seconds| seconds.parse().ok());
     Duration::from_secs(seconds.unwrap_or(600))
 }
 
-/// Publishes as fast as it can until the end, hears nothing, and comes again when it was closed.
-fn ignore_everything(broker: &BrokerProcess, confirm: bool, shared: bool, end: Instant) {
+/// Publishes at full speed until `end` without reading, and reconnects when it is disconnected.
+fn publish_ignoring_flow_control(
+    broker: &BrokerProcess,
+    confirm: bool,
+    shared: bool,
+    end: Instant,
+) {
     while Instant::now() < end {
         let connection = broker.connect();
         let channel = connection.channel(1);
@@ -154,18 +159,18 @@ fn ignore_everything(broker: &BrokerProcess, confirm: bool, shared: bool, end: I
             consumer.consume(&ConsumerSpec::of("mine"));
         }
         let publication = Publication::to_queue("q", vec![b'x'; 16 << 10]);
-        let octets = encode_publish(1, &publication, connection.frame_max());
+        let bytes = encode_publish(1, &publication, connection.frame_max());
         drop((channel, consumer));
         let mut stream = connection.into_stream();
         stream
             .set_write_timeout(Some(Duration::from_millis(200)))
             .expect("A timeout above zero can be set.");
-        let mut left: &[u8] = &octets;
+        let mut left: &[u8] = &bytes;
         while Instant::now() < end {
             match stream.write(left) {
-                Ok(written) if written == left.len() => left = &octets,
+                Ok(written) if written == left.len() => left = &bytes,
                 Ok(written) => left = &left[written..],
-                // Not read: it goes on trying.
+                // The broker is not reading, so retry.
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
                 Err(_) => break,
             }
@@ -186,7 +191,7 @@ fn memory_stays_bounded_while_clients_of_every_kind_ignore_everything() {
     std::thread::scope(|scope| {
         for (confirm, shared) in [(true, true), (true, false), (false, true), (false, false)] {
             let broker = &broker;
-            scope.spawn(move || ignore_everything(broker, confirm, shared, end));
+            scope.spawn(move || publish_ignoring_flow_control(broker, confirm, shared, end));
         }
         while Instant::now() < end {
             std::thread::sleep(Duration::from_secs(1));
@@ -195,7 +200,7 @@ fn memory_stays_bounded_while_clients_of_every_kind_ignore_everything() {
     });
     let growth = highest.saturating_sub(before);
     println!("memory grew by {growth} bytes at most");
-    // Four channels have a part in memory each.
+    // Each of the four channels has its own `flow.park_memory` budget.
     assert!(growth < GROWTH_MAX + 3 * 4 * MIB, "memory grew by {growth}");
     control.sync();
     assert_eq!(control.ready("q"), 2, "nothing came in above the capacity");

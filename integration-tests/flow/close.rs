@@ -92,8 +92,11 @@ fn a_close_waits_for_the_end_of_an_alarm_and_heartbeats_continue() {
     connection.wait_for(0, &["connection.blocked"]);
     connection.send(0, &connection_close());
     for _ in 0..4 {
-        let came = connection.receive(TIMEOUT);
-        assert!(matches!(came, Some(Incoming::Heartbeat)), "{came:?}");
+        let received = connection.receive(TIMEOUT);
+        assert!(
+            matches!(received, Some(Incoming::Heartbeat)),
+            "{received:?}"
+        );
     }
     settings.write("");
     connection.wait_for(0, &["connection.close-ok"]);
@@ -188,7 +191,7 @@ fn a_stop_fails_a_waiting_close_and_logs_the_dropped_messages() {
     connection.send(0, &connection_close());
     assert_eq!(methods_until_end(connection), [""; 0]);
     connection.drop_socket();
-    assert!(broker.wait_for_end().success());
+    assert!(broker.wait_for_exit().success());
     expect_soon("the dropped messages are logged", &true, || {
         let log = broker.stderr_tail();
         let mut lines = log.lines();

@@ -1,11 +1,11 @@
-//! kill -9 while messages wait for their queue.
+//! kill -9 while messages are parked at an overfull queue.
 
 use integration_tests::BrokerProcess;
 
 use crate::declare;
 
 #[test]
-fn a_crash_keeps_what_was_confirmed_and_promises_nothing_that_waited() {
+fn a_crash_keeps_confirmed_messages_and_drops_parked_ones() {
     let mut broker = BrokerProcess::start();
     let channel = broker.channel();
     declare(&channel, "q", 10, 5);
@@ -13,12 +13,12 @@ fn a_crash_keeps_what_was_confirmed_and_promises_nothing_that_waited() {
     for number in 0..100 {
         channel.put("q", &number.to_string());
     }
-    let (mut confirmed, mut open) = (0, true);
-    // The eleventh tips the queue; the others wait.
-    while open {
+    let (mut confirmed, mut is_waiting) = (0, true);
+    // The eleventh message makes the queue overfull, and the later ones are parked.
+    while is_waiting {
         let (ack, _) = channel.wait_for(&["basic.ack"]);
         confirmed = confirmed.max(ack.number(0));
-        open = confirmed < 11;
+        is_waiting = confirmed < 11;
     }
     assert_eq!(confirmed, 11);
     broker.kill9();

@@ -23,7 +23,7 @@ pub(crate) fn start() -> BrokerProcess {
     // including stacks and buffers that were never touched, so it is above the resident limit.
     let capped = format!("ulimit -d {} && exec \"$0\" \"$@\"", (WATERMARK * 3) >> 10);
     let threads = [("TOKIO_WORKER_THREADS", "4")];
-    BrokerProcess::start_by(
+    BrokerProcess::start_with_launcher(
         &["sh", "-c", &capped],
         &["memory.high_watermark=128MiB"],
         &threads,
@@ -54,8 +54,8 @@ fn announce(channel: &Channel, bytes: u64) {
 
 #[track_caller]
 fn await_method(channel: &Channel, name: &str) {
-    let came = channel.connection().wait_within(1, &[name], TIMEOUT);
-    came.unwrap_or_else(|instead| panic!("expected {name}; came {instead:?}"));
+    let received = channel.connection().wait_within(1, &[name], TIMEOUT);
+    received.unwrap_or_else(|error| panic!("expected {name}; got {error:?}"));
 }
 
 fn publish_large(address: SocketAddr, count: usize) {
@@ -190,7 +190,7 @@ fn a_publisher_without_permission_is_refused_before_its_body() {
 fn silent_connections_do_not_take_the_http_port() {
     // So few descriptors leave room for far fewer than 200 HTTP connections.
     let launcher = ["sh", "-c", "ulimit -n 512 && exec \"$0\" \"$@\""];
-    let broker = BrokerProcess::start_by(&launcher, &[], &[]);
+    let broker = BrokerProcess::start_with_launcher(&launcher, &[], &[]);
     let address = broker.management().expect("It is served.");
     let connect = |_| TcpStream::connect(address).expect("The port accepts.");
     let _silent = Vec::from_iter((0..200).map(connect));
@@ -205,7 +205,7 @@ fn silent_connections_do_not_take_the_http_port() {
 #[test]
 fn data_files_are_not_world_readable() {
     let launcher = ["sh", "-c", "umask 0 && exec \"$0\" \"$@\""];
-    let broker = BrokerProcess::start_by(&launcher, &[], &[]);
+    let broker = BrokerProcess::start_with_launcher(&launcher, &[], &[]);
     for (name, mode) in [("journal", 0o750), ("checkpoints", 0o640)] {
         let found = std::fs::metadata(broker.data_dir().join(name)).expect("It exists.");
         assert_eq!(found.permissions().mode() & 0o777, mode, "{name}");

@@ -39,7 +39,7 @@ fn publish(channel: &Channel, queue: &str, count: usize, bytes: usize) {
     for _ in 0..count {
         channel.publish(&message);
         let confirm = channel.connection().wait_within(1, &["basic.ack"], TIMEOUT);
-        confirm.unwrap_or_else(|instead| panic!("expected a confirm; came {instead:?}"));
+        confirm.unwrap_or_else(|error| panic!("expected a confirm; got {error:?}"));
     }
 }
 

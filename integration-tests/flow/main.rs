@@ -1,5 +1,5 @@
-//! Flow control from outside: what clients see of an overfull queue and of an alarm, that memory
-//! stays bounded whatever they ignore, and that a crash keeps what was confirmed and nothing else.
+//! Black-box tests of flow control: what clients see of overfull queues and alarms, that memory
+//! stays bounded if they ignore it, and that a crash keeps exactly the confirmed messages.
 
 mod accounting;
 mod bounded;
@@ -14,7 +14,7 @@ mod signals;
 
 use integration_tests::{Channel, QueueSpec};
 
-/// A queue that holds its publishers above so many messages.
+/// Declares a quorum queue that blocks its publishers above `capacity` messages.
 fn declare(channel: &Channel, name: &str, capacity: i32, resume: i32) {
     let spec = QueueSpec::quorum(name)
         .argument("x-capacity-messages", capacity)

@@ -378,7 +378,7 @@ impl Fixture {
         let connection = self.publisher.connection();
         let ack = connection.wait_within(1, &["basic.ack"], TIMEOUT);
         assert!(ack.is_err(), "a blocked message was confirmed: {ack:?}");
-        assert!(self.broker.wait_for_end().success());
+        assert!(self.broker.wait_for_exit().success());
         self.broker.restart();
         self.http = self.broker.http();
         self.end_block();

@@ -1,4 +1,4 @@
-//! Levers and words: what is sent to whom, and what the log says.
+//! Which flow-control signals each client receives, and what the broker logs.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use integration_tests::{
 
 use crate::declare;
 
-fn log_has(broker: &BrokerProcess, words: &str) {
+fn expect_logged(broker: &BrokerProcess, words: &str) {
     expect_soon(words, &true, || broker.stderr_tail().contains(words));
 }
 
@@ -25,20 +25,20 @@ fn the_log_uses_qpids_messages() {
     for _ in 0..4 {
         channel.put("MyQueue", &"x".repeat(400));
     }
-    log_has(
+    expect_logged(
         &broker,
         "[vh(/)/qu(MyQueue)] QUE-1003 : Overfull : Size : 1,200 bytes, Capacity : 1,000",
     );
-    log_has(
+    expect_logged(
         &broker,
         "/)/ch:1] CHN-1005 : Flow Control Enforced (Queue MyQueue)",
     );
     channel.purge("MyQueue");
-    log_has(
+    expect_logged(
         &broker,
         "[vh(/)/qu(MyQueue)] QUE-1004 : Underfull : Size : 0 bytes, Resume Capacity : 800",
     );
-    log_has(&broker, "/)/ch:1] CHN-1006 : Flow Control Removed");
+    expect_logged(&broker, "/)/ch:1] CHN-1006 : Flow Control Removed");
 }
 
 fn aware(awareness: bool) -> Login {
@@ -57,7 +57,7 @@ fn channel_flow_goes_to_clients_that_say_they_obey_it_and_to_no_other() {
     declare(&control, "q", 1, 0);
     let obedient = Connection::open_as(broker.address(), &aware(true)).channel(1);
     let other = broker.channel();
-    // Whoever publishes to the overfull queue is held at the first message.
+    // Make the queue overfull, so that each publisher is blocked at its first message.
     control.put("q", "x");
     control.put("q", "x");
     control.sync();
@@ -67,7 +67,7 @@ fn channel_flow_goes_to_clients_that_say_they_obey_it_and_to_no_other() {
     assert!(!flow.bit(0));
     obedient.send(&Method::new("channel.flow-ok", vec![false.into()]));
     other.connection().expect_quiet();
-    // What was held comes in when the first ones are gone.
+    // The parked messages are enqueued once the first ones have been consumed.
     let mut got = 0;
     while got < 4 {
         got += usize::from(control.take("q").is_some());
@@ -94,7 +94,7 @@ fn no_answer_to_channel_flow_and_a_wrong_one_change_nothing() {
         channel.wait_for(&["channel.flow"]);
     }
     wrong.send(&Method::new("channel.flow-ok", vec![true.into()]));
-    // Both are held as before, and can be talked to.
+    // Both remain blocked, and their other methods still get replies.
     for channel in [&silent, &wrong] {
         channel.put("q", "x");
         channel.sync();
@@ -115,15 +115,15 @@ fn no_answer_to_channel_flow_and_a_wrong_one_change_nothing() {
 fn connection_blocked_needs_the_clients_capability() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=0"]);
     let login = Login::without_capabilities();
-    let deaf = Connection::open_as(broker.address(), &login).channel(1);
+    let incapable = Connection::open_as(broker.address(), &login).channel(1);
     let other = broker.channel();
-    deaf.declare(&QueueSpec::durable("q"));
-    for channel in [&deaf, &other] {
+    incapable.declare(&QueueSpec::durable("q"));
+    for channel in [&incapable, &other] {
         channel.put("q", "x");
     }
     other.connection().wait_for(0, &["connection.blocked"]);
-    deaf.sync();
-    deaf.connection().expect_quiet();
+    incapable.sync();
+    incapable.connection().expect_quiet();
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn an_alarm_is_reported_once_and_stops_those_who_only_publish() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=0"]);
     let publisher = broker.channel();
     let both = broker.channel();
-    // Nobody is told before it publishes.
+    // A connection gets `connection.blocked` only after it publishes.
     publisher.declare(&QueueSpec::durable("q"));
     both.declare(&QueueSpec::durable("mine"));
     both.consume(&ConsumerSpec::of("mine"));
@@ -141,10 +141,10 @@ fn an_alarm_is_reported_once_and_stops_those_who_only_publish() {
         let (blocked, _) = channel.connection().wait_for(0, &["connection.blocked"]);
         assert_eq!(blocked.text(0), "low on memory");
     }
-    // Whoever consumes is heard.
+    // The broker keeps reading from a connection that has a consumer.
     both.sync();
     assert_eq!(both.ready("q"), 0, "nothing comes in");
-    // Whoever only publishes is read a little once a second: a call is answered all the same.
+    // A publish-only connection is read briefly once a second, so a call still gets its reply.
     publisher.sync();
 }
 
@@ -162,7 +162,7 @@ fn a_blocked_client_is_not_closed_for_missed_heartbeats() {
         held.put("q", &"x".repeat(200));
     }
     held.connection().wait_for(0, &["connection.blocked"]);
-    // Without flow control a client as silent as this is given up after three seconds.
+    // Without flow control, missed heartbeats would close this connection after three seconds.
     std::thread::sleep(Duration::from_secs(4));
     let mut got = 0;
     while got < 20 {
@@ -200,7 +200,7 @@ fn the_hold_timeout_nacks_or_closes_only_the_channel() {
         "{}",
         close.text
     );
-    // The consumer on the same connection lives.
+    // The consumer on the same connection still works.
     confirming.put("mine", "still there");
     assert_eq!(consumer.expect_texts(1), ["still there"]);
     let full = Publication::to_queue("q", "x").mandatory();
@@ -223,7 +223,7 @@ fn a_commit_is_answered_when_the_queue_has_capacity() {
         channel.put("q", "x");
     }
     channel.send(&Method::new("tx.commit", Vec::new()));
-    // The same connection takes what is in the way.
+    // A consumer on the same connection frees the capacity.
     other.consume(&ConsumerSpec::of("q").no_ack());
     assert_eq!(other.expect_texts(4).len(), 4);
     channel
@@ -251,7 +251,7 @@ fn a_direct_reply_of_a_held_channel_is_not_held() {
     for _ in 0..3 {
         responder.put("full", "x");
     }
-    log_has(&broker, "Flow Control Enforced (Queue full)");
+    expect_logged(&broker, "Flow Control Enforced (Queue full)");
     responder.put(&reply_to, "answer");
     assert_eq!(requester.expect_delivery().text(), "answer");
 }
@@ -267,7 +267,7 @@ fn limits_of_memory_and_disk_change_while_the_broker_runs() {
         ("disk: {free_limit: 1000TiB}", "low on disk"),
     ] {
         settings.write(text);
-        log_has(
+        expect_logged(
             &broker,
             &format!("{} alarm set: publishers are blocked", &reason[7..]),
         );

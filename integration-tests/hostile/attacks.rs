@@ -1,5 +1,5 @@
-//! The attacks: each is one connection that misbehaves in its own way and then is gone.
-//! None of them judges the answer; whoever calls them looks at the broker.
+//! Each attack opens one connection, misbehaves in one way and disconnects. The attacks do not
+//! check the error replies; the caller checks the broker's health.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use integration_tests::{Connection, ConsumerSpec, Login, Properties, Publication
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
 
-/// How long an attacker listens before it goes.
-const LISTEN: Duration = Duration::from_millis(500);
-/// What a connection may say in a frame when it has agreed on nothing smaller.
+/// How long an attacker waits for a reply before it disconnects.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The default maximum frame size.
 const FRAME_MAX: usize = 131_072;
 
 /// A connection with channel 1 open.
@@ -28,17 +28,17 @@ fn session(address: SocketAddr) -> Connection {
     connection
 }
 
-/// Sends octets, waits for what the broker has to say, and goes.
-fn send_and_go(connection: &Connection, octets: &[u8]) {
-    // The broker may end the socket while the octets still go out.
-    let _ = connection.try_send_bytes(octets);
-    listen(connection);
+/// Sends bytes and reads the broker's replies.
+fn send_and_read(connection: &Connection, bytes: &[u8]) {
+    // The broker may close the socket during the write.
+    let _ = connection.try_send_bytes(bytes);
+    read_until_closed(connection);
 }
 
-/// Takes what comes until a close or the end of the socket.
-fn listen(connection: &Connection) {
+/// Reads until `connection.close`, a disconnect or a timeout.
+fn read_until_closed(connection: &Connection) {
     loop {
-        match connection.receive(LISTEN) {
+        match connection.receive(REPLY_TIMEOUT) {
             None | Some(Incoming::Gone) => return,
             Some(Incoming::Method { method, .. }) if method.name == "connection.close" => return,
             Some(_) => {}
@@ -47,19 +47,19 @@ fn listen(connection: &Connection) {
 }
 
 fn garbage(random: &mut SmallRng, length: usize) -> Vec<u8> {
-    let mut octets = vec![0; length];
-    random.fill_bytes(&mut octets);
-    octets
+    let mut bytes = vec![0; length];
+    random.fill_bytes(&mut bytes);
+    bytes
 }
 
-/// Octets that are no protocol header.
+/// Random bytes instead of the protocol header.
 pub(super) fn garbage_header(address: SocketAddr, random: &mut SmallRng) {
     let connection = Connection::dial(address);
-    let mut octets = garbage(random, 64);
-    // Never the header by accident.
-    octets[0] = b'!';
-    let _ = connection.try_send_bytes(&octets);
-    // Raw octets come back, which are no frames: the attacker does not look at them.
+    let mut bytes = garbage(random, 64);
+    // Make sure that they are not a valid header by chance.
+    bytes[0] = b'!';
+    let _ = connection.try_send_bytes(&bytes);
+    // The reply is not a frame, so it is not read.
     connection.drop_socket();
 }
 
@@ -71,12 +71,12 @@ pub(super) fn half_header(address: SocketAddr, random: &mut SmallRng) {
     connection.drop_socket();
 }
 
-/// The header, and then octets that are no frames.
+/// A valid header followed by random bytes.
 pub(super) fn garbage_after_header(address: SocketAddr, random: &mut SmallRng) {
     let connection = Connection::dial(address);
     connection.start();
-    let octets = garbage(random, 200);
-    send_and_go(&connection, &octets);
+    let bytes = garbage(random, 200);
+    send_and_read(&connection, &bytes);
 }
 
 /// A log-in that must fail.
@@ -85,7 +85,7 @@ pub(super) fn wrong_password(address: SocketAddr, random: &mut SmallRng) {
     connection.start();
     let password = format!("{:x}", random.next_u64());
     connection.send(0, &Login::of("guest", &password).start_ok());
-    listen(&connection);
+    read_until_closed(&connection);
 }
 
 /// A frame that ends in the middle.
@@ -102,51 +102,51 @@ pub(super) fn wrong_end_octet(address: SocketAddr, random: &mut SmallRng) {
     let payload = basic_qos(1).encode();
     let size = u32::try_from(payload.len()).expect("A short method.");
     let end = random.random_range(0..0xCE);
-    send_and_go(
+    send_and_read(
         &session(address),
         &frame_with(METHOD, 1, size, &payload, end),
     );
 }
 
-/// A frame that announces more than was agreed, up to four gigabytes, and brings nothing.
+/// A frame that declares a size above `frame_max`, up to 4 GiB, and has no payload.
 pub(super) fn huge_frame(address: SocketAddr, random: &mut SmallRng) {
     let size = random.random_range(200_000..=u32::MAX);
     let kind = [METHOD, HEADER, BODY][random.random_range(0..3)];
     let whole = frame_with(kind, 1, size, &[], 0xCE);
-    send_and_go(&session(address), &whole[..7]);
+    send_and_read(&session(address), &whole[..7]);
 }
 
-/// Bodies of half a gigabyte announced on many channels, of which a few octets come.
+/// Declares bodies of up to 512 MiB on many channels, and sends only a few bytes of each.
 pub(super) fn huge_bodies(address: SocketAddr, random: &mut SmallRng) {
     let connection = Connection::open(address);
     let publish = basic_publish(&Publication::new("", "nowhere", "")).encode();
-    let mut octets = Vec::new();
+    let mut bytes = Vec::new();
     for channel in 1..=20 {
-        octets.extend(frame(METHOD, channel, &channel_open().encode()));
-        octets.extend(frame(METHOD, channel, &publish));
+        bytes.extend(frame(METHOD, channel, &channel_open().encode()));
+        bytes.extend(frame(METHOD, channel, &publish));
         let announced = random.random_range(16_000_000..536_870_912);
         let header = header_payload(announced, &Properties::default());
-        octets.extend(frame(HEADER, channel, &header));
-        octets.extend(frame(BODY, channel, &[0; 100]));
+        bytes.extend(frame(HEADER, channel, &header));
+        bytes.extend(frame(BODY, channel, &[0; 100]));
     }
-    let _ = connection.try_send_bytes(&octets);
+    let _ = connection.try_send_bytes(&bytes);
     connection.wait_for(20, &["channel.open-ok"]);
     connection.drop_socket();
 }
 
-/// A class or a method that is not there.
+/// An unknown class or method id.
 pub(super) fn unknown_method(address: SocketAddr, random: &mut SmallRng) {
     let class = [60, random.random_range(200..u16::MAX)][random.random_range(0..2)];
     let mut payload = class.to_be_bytes().to_vec();
     payload.extend(random.random_range(200..u16::MAX).to_be_bytes());
     payload.extend(garbage(random, 20));
-    send_and_go(&session(address), &frame(METHOD, 1, &payload));
+    send_and_read(&session(address), &frame(METHOD, 1, &payload));
 }
 
 /// Frames of every type on a channel that was closed.
 pub(super) fn closed_channel(address: SocketAddr, random: &mut SmallRng) {
     let connection = session(address);
-    // What comes right behind the close is ignored, and nobody would end the connection.
+    // Wait for `close-ok`: frames sent before it are ignored and would not close the connection.
     connection.send(1, &channel_close());
     connection.wait_for(1, &["channel.close-ok"]);
     let header = header_payload(10, &Properties::default());
@@ -154,36 +154,36 @@ pub(super) fn closed_channel(address: SocketAddr, random: &mut SmallRng) {
     let (kind, payload) = [(METHOD, method), (HEADER, header), (BODY, vec![1; 10])]
         [random.random_range(0..3)]
     .clone();
-    send_and_go(&connection, &frame(kind, 1, &payload));
+    send_and_read(&connection, &frame(kind, 1, &payload));
 }
 
-/// Content that nobody announced.
+/// A content header without a preceding `basic.publish`.
 pub(super) fn header_without_publish(address: SocketAddr, random: &mut SmallRng) {
     let header = header_payload(random.random(), &Properties::default());
-    send_and_go(&session(address), &frame(HEADER, 1, &header));
+    send_and_read(&session(address), &frame(HEADER, 1, &header));
 }
 
 /// More body than the header said.
 pub(super) fn body_too_long(address: SocketAddr, random: &mut SmallRng) {
-    let mut octets = frame(
+    let mut bytes = frame(
         METHOD,
         1,
         &basic_publish(&Publication::new("", "nowhere", "")).encode(),
     );
-    octets.extend(frame(
+    bytes.extend(frame(
         HEADER,
         1,
         &header_payload(10, &Properties::default()),
     ));
     let length = random.random_range(11..FRAME_MAX - 8);
-    octets.extend(frame(BODY, 1, &vec![3; length]));
-    send_and_go(&session(address), &octets);
+    bytes.extend(frame(BODY, 1, &vec![3; length]));
+    send_and_read(&session(address), &bytes);
 }
 
-/// queue.declare with arguments of the caller's own octets.
+/// Encodes `queue.declare` with these raw bytes as its argument table.
 fn declare_with_arguments(arguments: &[u8]) -> Vec<u8> {
     let mut payload = queue_declare(&QueueSpec::transient("hostile").auto_delete()).encode();
-    // The empty table at the end makes room for the hostile one.
+    // Replace the empty table at the end.
     payload.truncate(payload.len() - 4);
     payload.extend(arguments);
     frame(METHOD, 1, &payload)
@@ -202,23 +202,23 @@ pub(super) fn deep_table(address: SocketAddr, random: &mut SmallRng) {
             table.extend([1, b'k', b'F']);
         }
     }
-    let octets = if random.random() {
+    let bytes = if random.random() {
         declare_with_arguments(&table)
     } else {
         let publish = basic_publish(&Publication::new("amq.headers", "", "")).encode();
-        let mut octets = frame(METHOD, 1, &publish);
+        let mut bytes = frame(METHOD, 1, &publish);
         let mut header = header_payload(0, &Properties::default());
         let flags = header.len() - 2;
         header[flags] = 0x20;
         header.extend(&table);
-        octets.extend(frame(HEADER, 1, &header));
-        octets
+        bytes.extend(frame(HEADER, 1, &header));
+        bytes
     };
-    send_and_go(&session(address), &octets);
+    send_and_read(&session(address), &bytes);
 }
 
 /// A table whose fields announce other lengths than they have.
-pub(super) fn lying_table(address: SocketAddr, random: &mut SmallRng) {
+pub(super) fn wrong_table_lengths(address: SocketAddr, random: &mut SmallRng) {
     let mut fields = Vec::new();
     put_short_string(&mut fields, b"key");
     fields.push(b"SxAF"[random.random_range(0..4)]);
@@ -227,17 +227,17 @@ pub(super) fn lying_table(address: SocketAddr, random: &mut SmallRng) {
     let mut table = Vec::new();
     put_long_string(&mut table, &fields);
     if random.random() {
-        // The table itself lies as well.
+        // The table's own length is wrong too.
         table[0] = 0x7F;
     }
-    send_and_go(&session(address), &declare_with_arguments(&table));
+    send_and_read(&session(address), &declare_with_arguments(&table));
 }
 
-/// The octets of a session that does a bit of everything, some of them changed.
-pub(super) fn changed_octets(address: SocketAddr, random: &mut SmallRng) {
+/// A valid session that uses many methods, with a few bytes changed at random.
+pub(super) fn corrupted_session(address: SocketAddr, random: &mut SmallRng) {
     let connection = Connection::dial(address);
     let tune = connection.log_in(&Login::default());
-    let mut octets = Vec::new();
+    let mut bytes = Vec::new();
     for (channel, method) in [
         (0, tune.accept()),
         (0, open("/")),
@@ -256,24 +256,24 @@ pub(super) fn changed_octets(address: SocketAddr, random: &mut SmallRng) {
             basic_consume(&ConsumerSpec::of("").argument("x-priority", 1)),
         ),
     ] {
-        octets.extend(frame(METHOD, channel, &method.encode()));
+        bytes.extend(frame(METHOD, channel, &method.encode()));
     }
     let properties = Properties::persistent()
         .header("key", "value")
         .expires("1000");
     let publication = Publication::new("amq.topic", "a.b", "some body").with(properties);
-    octets.extend(encode_publish(1, &publication.mandatory(), FRAME_MAX));
+    bytes.extend(encode_publish(1, &publication.mandatory(), FRAME_MAX));
     for _ in 0..random.random_range(1..4) {
-        let index = random.random_range(0..octets.len());
-        octets[index] = random.random();
+        let index = random.random_range(0..bytes.len());
+        bytes[index] = random.random();
     }
-    send_until_quiet(&connection, &octets);
+    send_until_quiet(&connection, &bytes);
 }
 
-/// Sends octets and goes as soon as nothing comes for a moment: a changed length may make the
-/// broker wait for more, which is right.
-fn send_until_quiet(connection: &Connection, octets: &[u8]) {
-    let _ = connection.try_send_bytes(octets);
+/// Sends bytes and returns as soon as the broker is quiet. A corrupted length may rightly make the
+/// broker wait for more input.
+fn send_until_quiet(connection: &Connection, bytes: &[u8]) {
+    let _ = connection.try_send_bytes(bytes);
     loop {
         match connection.receive(Duration::from_millis(5)) {
             None | Some(Incoming::Gone) => return,
@@ -285,10 +285,10 @@ fn send_until_quiet(connection: &Connection, octets: &[u8]) {
 /// Many channels, none of them closed.
 pub(super) fn open_channels(address: SocketAddr, _random: &mut SmallRng) {
     let connection = Connection::open(address);
-    let octets: Vec<u8> = (1..=50)
+    let bytes: Vec<u8> = (1..=50)
         .flat_map(|number| frame(METHOD, number, &channel_open().encode()))
         .collect();
-    let _ = connection.try_send_bytes(&octets);
+    let _ = connection.try_send_bytes(&bytes);
     connection.wait_for(50, &["channel.open-ok"]);
     connection.drop_socket();
 }

@@ -1,6 +1,5 @@
-//! Bad input over real sockets: whatever a peer sends, it ends in the right close or a dropped
-//! socket; a bystander goes on, the broker lives and its memory stays where it was.
-//! Knows octets only; what the closes say is the conformance suite's business.
+//! Malformed input over real sockets. Whatever a client sends, the broker keeps running, keeps
+//! serving another client and leaks no memory. The conformance suite checks the close codes.
 
 mod attacks;
 
@@ -12,15 +11,15 @@ use rand::rngs::SmallRng;
 
 /// Hostile connections of one kind, one after another.
 const HOSTILE_CONNECTIONS: usize = 2000;
-/// Hostile connections before memory is looked at first: pools and caches fill up by then.
+/// Connections made before the first memory sample, so that pools and caches are full.
 const WARM_UP_CONNECTIONS: usize = 300;
-/// How much the broker's resident memory may have grown by all of them, octets. Less than nine
-/// kilobytes a connection: a leak of one buffer each shows.
+/// The allowed growth of resident memory. It is under 9 kB per connection, so a leak of one buffer
+/// per connection is detected.
 const RSS_GROWTH_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// How often the bystander checks that it is still served.
 const BYSTANDER_EVERY: usize = 100;
 
-/// Somebody who minds his own business on a connection opened before all the others.
+/// A well-behaved client that connects before the attacks begin.
 struct Bystander {
     channel: Channel,
     queue: String,
@@ -45,9 +44,9 @@ impl Bystander {
         self.passed += 1;
         let text = format!("message {}", self.passed);
         self.channel.put_all(&self.queue, [&text]);
-        let came = self.channel.get_soon(&self.queue);
-        assert_eq!((came.text(), came.tag), (text, self.passed as u64));
-        self.channel.ack(&came);
+        let received = self.channel.get_soon(&self.queue);
+        assert_eq!((received.text(), received.tag), (text, self.passed as u64));
+        self.channel.ack(&received);
     }
 }
 
@@ -57,7 +56,7 @@ fn withstands(attack: fn(SocketAddr, &mut SmallRng)) {
     let mut broker = BrokerProcess::start_with(&["auth.failure_delay=1ms"]);
     let address = broker.address();
     let mut bystander = Bystander::new(address);
-    // A fixed seed: a failure comes again.
+    // The fixed seed makes failures reproducible.
     let mut random = SmallRng::seed_from_u64(0x511CE);
     let mut attack_times = |times: usize| {
         for n in 0..times {
@@ -81,14 +80,14 @@ fn withstands(attack: fn(SocketAddr, &mut SmallRng)) {
     Connection::open(address).close();
     assert!(
         grown <= RSS_GROWTH_BYTES_MAX,
-        "expected growth of at most {RSS_GROWTH_BYTES_MAX} octets over {HOSTILE_CONNECTIONS} \
-             connections; came {grown} on top of {before}"
+        "expected growth of at most {RSS_GROWTH_BYTES_MAX} bytes over {HOSTILE_CONNECTIONS} \
+             connections; got {grown} on top of {before}"
     );
-    let said = broker.stderr_tail();
-    // The words of the broker's panic hook.
+    let log = broker.stderr_tail();
+    // The broker's panic hook logs this text.
     assert!(
-        !said.contains("task panicked"),
-        "the broker panicked:\n{said}"
+        !log.contains("task panicked"),
+        "the broker panicked:\n{log}"
     );
 }
 
@@ -153,18 +152,18 @@ fn a_body_that_is_too_long_is_withstood() {
 }
 
 #[test]
-fn tables_within_tables_without_end_are_withstood() {
+fn deeply_nested_tables_are_withstood() {
     withstands(attacks::deep_table);
 }
 
 #[test]
-fn tables_that_lie_about_their_length_are_withstood() {
-    withstands(attacks::lying_table);
+fn wrong_table_lengths_are_withstood() {
+    withstands(attacks::wrong_table_lengths);
 }
 
 #[test]
 fn a_good_session_with_changed_bytes_is_withstood() {
-    withstands(attacks::changed_octets);
+    withstands(attacks::corrupted_session);
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! What a broker under test writes to standard error. Knows lines, not what they say.
+//! Captures the standard error of a broker under test.
 //!
-//! It is a file in memory and no pipe: what the broker wrote before it answered a client is there
-//! when the test looks, and does not hang on a reading thread that has not run yet.
+//! The log is an in-memory file, not a pipe. Whatever the broker logged before it replied to a
+//! client is therefore visible at once, without waiting for a reader thread.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,9 +9,9 @@ use std::process::Stdio;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-/// Lines that a test is shown of the end.
+/// The most lines that `tail` returns.
 const TAIL_LINES_MAX: usize = 200;
-/// Octets of the end in which they are looked for.
+/// The most bytes that `tail` reads from the end of the log.
 const TAIL_BYTES_MAX: u64 = 1 << 20;
 
 /// Standard error of all starts of one broker.
@@ -24,24 +24,24 @@ impl BrokerLog {
         BrokerLog(file.expect("There is memory for a file.").into())
     }
 
-    /// Standard error for one more start; it writes on where the last has ended.
+    /// Returns standard error for another start, which appends to the log.
     pub(crate) fn writer(&self) -> Stdio {
         let file = self.0.try_clone();
         file.expect("There is a descriptor left.").into()
     }
 
-    /// Octets written so far.
+    /// Bytes written so far.
     pub(crate) fn end(&self) -> u64 {
         self.0.metadata().expect("An open file has a length.").len()
     }
 
-    /// All that was written from this octet on; the last line may not be whole.
+    /// Returns the log from this byte offset on. The last line may be incomplete.
     pub(crate) fn since(&self, from: u64) -> String {
-        let mut octets = vec![0; usize::try_from(self.end() - from).expect("It is in memory.")];
+        let mut bytes = vec![0; usize::try_from(self.end() - from).expect("It is in memory.")];
         self.0
-            .read_exact_at(&mut octets, from)
+            .read_exact_at(&mut bytes, from)
             .expect("The file only grows.");
-        String::from_utf8_lossy(&octets).into_owned()
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// The last lines.

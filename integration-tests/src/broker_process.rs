@@ -1,5 +1,5 @@
-//! A broker of this workspace as a child process, on free ports and a data directory of its own.
-//! Knows the program's options and its ready line; ends only the process that it started.
+//! Runs this workspace's broker as a child process, with free ports and a temporary data directory.
+//! Only processes that were started here are signalled.
 
 use std::env;
 use std::fs;
@@ -17,19 +17,19 @@ use crate::channel::Channel;
 use crate::connection::Connection;
 use crate::http::Http;
 
-/// How long a broker may take to say that it is ready, recovery of a large journal included.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How long after a look for the ready line the next is taken.
-const READY_LOOK_AGAIN: Duration = Duration::from_millis(2);
-/// How long a broker may take to end after TERM.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
-/// When set, the data directory of a failed test is left for looking into.
+/// How long a broker may take to print its ready line, including recovery of a large journal.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often the log is checked for an expected line.
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a broker may take to exit after SIGTERM.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// If this variable is set, the data directory of a failed test is kept for inspection.
 const KEEP_DATA: &str = "SLUICEMQ_TEST_KEEP_DATA";
 /// Name of a file of settings.
 const SETTINGS_FILE: &str = "broker.yaml";
-/// What every broker under test is told: free ports of the loopback address, and to say only what
-/// a failure message can use.
-const USUAL_SETTINGS: &[&str] = &[
+/// The settings of every broker under test: free loopback ports, and only the log lines that help
+/// to explain a failure.
+const BASE_SETTINGS: &[&str] = &[
     "listeners.amqp=127.0.0.1:0",
     "listeners.management=127.0.0.1:0",
     "listeners.metrics=127.0.0.1:0",
@@ -39,12 +39,12 @@ const USUAL_SETTINGS: &[&str] = &[
 /// A running broker; dropping it kills the process and removes the data directory.
 #[derive(Debug)]
 pub struct BrokerProcess {
-    /// A program that runs the broker, with its arguments; none runs it directly.
+    /// A wrapper program and its arguments. If empty, the broker is run directly.
     launcher: Vec<String>,
     settings: Vec<String>,
     config: Option<PathBuf>,
     /// Options of the next start only.
-    once: Vec<String>,
+    next_start_options: Vec<String>,
     environment: Vec<(String, String)>,
     data_dir: TempDir,
     running: Option<Running>,
@@ -54,12 +54,12 @@ pub struct BrokerProcess {
 #[derive(Debug)]
 struct Running {
     child: Child,
-    /// Ends the broker when the test process ends without dropping it, as statics do.
-    watch: Child,
+    /// Kills the broker if the test process exits without dropping it, as happens with statics.
+    watchdog: Child,
     ready: ReadyLine,
 }
 
-/// What the broker said about its listeners.
+/// The listener addresses that the broker prints when it is ready.
 #[derive(Clone, Copy, Debug)]
 struct ReadyLine {
     amqp: SocketAddr,
@@ -73,33 +73,33 @@ pub struct SettingsFile {
 }
 
 impl SettingsFile {
-    /// With its first text.
+    /// Creates the file with this content.
     #[track_caller]
     pub fn new(text: &str) -> SettingsFile {
         let dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
         let file = SettingsFile {
-            dir: dir.expect("The temporary folder must take a folder."),
+            dir: dir.expect("A temporary directory can be created."),
         };
         file.write(text);
         file
     }
 
-    /// Writes another text, whole or not at all.
+    /// Replaces the content atomically.
     #[track_caller]
     pub fn write(&self, text: &str) {
         self.write_beside(SETTINGS_FILE, text);
     }
 
-    /// Writes another file beside it, such as that of policies.
+    /// Writes another file in the same directory, such as a policy file.
     #[track_caller]
     pub fn write_beside(&self, name: &str, text: &str) {
         let written = self.dir.path().join("written");
-        std::fs::write(&written, text).expect("The temporary folder must take a file.");
+        std::fs::write(&written, text).expect("A temporary file can be written.");
         std::fs::rename(&written, self.dir.path().join(name))
             .expect("A file can be renamed in its folder.");
     }
 
-    /// Starts a broker with the file, and with `KEY=VALUE` settings that win over it.
+    /// Starts a broker with the file, and with `KEY=VALUE` settings that override it.
     #[track_caller]
     pub fn start_broker(&self, settings: &[&str]) -> BrokerProcess {
         BrokerProcess::start_from(&[], settings, &[], Some(self.path()))
@@ -120,18 +120,18 @@ impl BrokerProcess {
     /// Starts a broker with `KEY=VALUE` settings as well.
     #[track_caller]
     pub fn start_with(settings: &[&str]) -> BrokerProcess {
-        BrokerProcess::start_in(settings, &[])
+        BrokerProcess::start_with_env(settings, &[])
     }
 
     /// Starts a broker with settings and environment.
     #[track_caller]
-    pub fn start_in(settings: &[&str], environment: &[(&str, &str)]) -> BrokerProcess {
+    pub fn start_with_env(settings: &[&str], environment: &[(&str, &str)]) -> BrokerProcess {
         BrokerProcess::start_from(&[], settings, environment, None)
     }
 
-    /// Starts a broker by way of another program, which must become the broker.
+    /// Starts a broker through a wrapper program, which must `exec` it.
     #[track_caller]
-    pub fn start_by(
+    pub fn start_with_launcher(
         launcher: &[&str],
         settings: &[&str],
         environment: &[(&str, &str)],
@@ -154,8 +154,8 @@ impl BrokerProcess {
             settings: texts(settings),
             environment: environment.iter().map(owned).collect(),
             config,
-            once: Vec::new(),
-            data_dir: data_dir.expect("The temporary folder must take a data directory."),
+            next_start_options: Vec::new(),
+            data_dir: data_dir.expect("A temporary directory can be created."),
             running: None,
             stderr: BrokerLog::new(),
         };
@@ -163,17 +163,17 @@ impl BrokerProcess {
         broker
     }
 
-    /// Later starts get no environment of the test's own.
-    pub fn forget_environment(&mut self) {
+    /// Removes the test's environment variables from later starts.
+    pub fn clear_environment(&mut self) {
         self.environment.clear();
     }
 
     /// Starts the broker again, this once with further options.
     #[track_caller]
     pub fn restart_once_with(&mut self, options: &[&str]) {
-        self.once = options.iter().map(|option| (*option).to_owned()).collect();
+        self.next_start_options = options.iter().map(|option| (*option).to_owned()).collect();
         self.restart();
-        self.once.clear();
+        self.next_start_options.clear();
     }
 
     /// Starts the broker again on the same data directory; it must have ended before.
@@ -181,7 +181,7 @@ impl BrokerProcess {
     pub fn restart(&mut self) {
         assert!(
             self.running.is_none(),
-            "the broker runs; end it before starting it again"
+            "stop the broker before starting it again"
         );
         let start_at = self.stderr.end();
         let mut child = self
@@ -189,27 +189,27 @@ impl BrokerProcess {
             .stderr(self.stderr.writer())
             .spawn()
             .expect("The broker's binary must start.");
-        let watch = watch(child.id(), self.data_dir.path());
+        let watchdog = watchdog(child.id(), self.data_dir.path());
         match self.await_ready(&mut child, start_at) {
             Some(ready) => {
                 self.running = Some(Running {
                     child,
-                    watch,
+                    watchdog,
                     ready,
                 })
             }
             None => {
                 end(&mut child);
-                end_watch(watch);
-                panic!("expected the ready line; came:\n{}", self.stderr_tail());
+                stop_watchdog(watchdog);
+                panic!("expected the ready line; got:\n{}", self.stderr_tail());
             }
         }
     }
 
-    /// Starts the broker and kills it so long after, whether it serves by then or not.
+    /// Starts the broker and kills it after this delay, whether or not it is ready.
     #[track_caller]
-    pub fn cut_start(&mut self, after: Duration) {
-        assert!(self.running.is_none(), "the broker runs; end it before");
+    pub fn start_and_kill_after(&mut self, after: Duration) {
+        assert!(self.running.is_none(), "stop the broker first");
         let mut command = self.command();
         let mut child = command
             .stderr(Stdio::null())
@@ -236,15 +236,15 @@ impl BrokerProcess {
         if let Some(config) = &self.config {
             command.arg("--config").arg(config);
         }
-        let settings = USUAL_SETTINGS
+        let settings = BASE_SETTINGS
             .iter()
             .copied()
             .chain(self.settings.iter().map(String::as_str));
         settings.for_each(|setting| {
             command.args(["--set", setting]);
         });
-        // The last word wins.
-        command.args(&self.once);
+        // These come last so that they override the settings above.
+        command.args(&self.next_start_options);
         for (name, _) in env::vars() {
             if name.starts_with("SLUICEMQ__") || name.starts_with("RABBITMQ_") {
                 command.env_remove(name);
@@ -256,19 +256,19 @@ impl BrokerProcess {
         command
     }
 
-    /// The ready line behind this octet of the log; none when the broker ends or takes too long.
+    /// Waits for a ready line after this log offset. Returns `None` on exit or timeout.
     fn await_ready(&self, child: &mut Child, start_at: u64) -> Option<ReadyLine> {
-        let deadline = Instant::now() + READY_WITHIN;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            // Asked first: a broker may say that it is ready and end.
-            let runs = matches!(child.try_wait(), Ok(None));
-            let said = self.stderr.since(start_at);
-            let whole_lines = said.rsplit_once('\n').map_or("", |(whole, _)| whole);
+            // Check this before reading the log: a broker may print its ready line and then exit.
+            let is_running = matches!(child.try_wait(), Ok(None));
+            let logged = self.stderr.since(start_at);
+            let whole_lines = logged.rsplit_once('\n').map_or("", |(whole, _)| whole);
             let ready = whole_lines.lines().find_map(ReadyLine::parse);
-            if ready.is_some() || !runs || Instant::now() > deadline {
+            if ready.is_some() || !is_running || Instant::now() > deadline {
                 return ready;
             }
-            std::thread::sleep(READY_LOOK_AGAIN);
+            std::thread::sleep(LOG_POLL_INTERVAL);
         }
     }
 
@@ -327,22 +327,22 @@ impl BrokerProcess {
             .sum()
     }
 
-    /// Starts another broker on the same data directory and waits until it has given up.
+    /// Starts another broker on the same data directory and waits for it to exit.
     ///
     /// # Panics
-    /// When it does not give up.
+    /// If it keeps running.
     #[track_caller]
-    pub fn second_start(&self) -> Output {
+    pub fn run_second_broker(&self) -> Output {
         let mut second = self
             .command()
             .stderr(Stdio::piped())
             .spawn()
             .expect("The broker's binary must start.");
-        let deadline = Instant::now() + ENDS_WITHIN;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         while matches!(second.try_wait(), Ok(None)) {
             if Instant::now() > deadline {
                 end(&mut second);
-                panic!("expected the second broker to give up; it ran on");
+                panic!("expected the second broker to exit; it kept running");
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -351,36 +351,36 @@ impl BrokerProcess {
             .expect("Its standard error is piped.")
     }
 
-    /// Kills the process with no chance to do anything more.
+    /// Kills the process with SIGKILL.
     pub fn kill9(&mut self) {
         if let Some(mut running) = self.running.take() {
             end(&mut running.child);
-            end_watch(running.watch);
+            stop_watchdog(running.watchdog);
         }
     }
 
-    /// Asks the process to end.
+    /// Sends SIGTERM without waiting for the exit.
     #[track_caller]
     pub fn send_term(&self) {
         self.send(Signal::TERM);
     }
 
-    /// The process's number.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.running().child.id()
     }
 
-    /// Stops the process as if its machine stood still.
+    /// Suspends the process with SIGSTOP, as if its machine had frozen.
     #[track_caller]
     pub fn pause(&self) {
         self.send(Signal::STOP);
-        // Its threads run on for a moment.
+        // The signal is asynchronous, so wait until the threads have stopped.
         let child = WaitId::Pid(Pid::from_child(&self.running().child));
         let halt = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         rustix::process::waitid(child, halt).expect("Our own child can be waited for.");
     }
 
-    /// Lets a paused process go on.
+    /// Resumes a paused process.
     #[track_caller]
     pub fn resume(&self) {
         self.send(Signal::CONT);
@@ -390,10 +390,10 @@ impl BrokerProcess {
     fn send(&self, signal: Signal) {
         let id = i32::try_from(self.running().child.id()).expect("A process id fits.");
         let id = Pid::from_raw(id).expect("A process id is not zero.");
-        rustix::process::kill_process(id, signal).expect("Our own child can be told.");
+        rustix::process::kill_process(id, signal).expect("The child can be signalled.");
     }
 
-    /// Takes everything from the disk of a broker that has ended.
+    /// Gives a stopped broker a new, empty data directory.
     #[track_caller]
     pub fn empty_disk(&mut self) {
         assert!(
@@ -401,7 +401,7 @@ impl BrokerProcess {
             "the broker still writes to its disk"
         );
         let data_dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
-        self.data_dir = data_dir.expect("The temporary folder must take a data directory.");
+        self.data_dir = data_dir.expect("A temporary directory can be created.");
     }
 
     /// Adds settings to all later starts.
@@ -411,15 +411,15 @@ impl BrokerProcess {
 
     /// Runs a subcommand with this broker's settings, which must succeed; returns what it prints.
     #[track_caller]
-    pub fn run_task(&self, task: &str) -> String {
-        let output = self.try_task(&[task]);
+    pub fn run_subcommand(&self, task: &str) -> String {
+        let output = self.try_subcommand(&[task]);
         assert!(output.status.success(), "{task}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Runs a subcommand and its arguments with this broker's settings.
     #[track_caller]
-    pub fn try_task(&self, arguments: &[&str]) -> Output {
+    pub fn try_subcommand(&self, arguments: &[&str]) -> Output {
         let output = self
             .command()
             .args(arguments)
@@ -459,14 +459,14 @@ impl BrokerProcess {
         let mut command = self.command_in(data_dir.unwrap_or(self.data_dir.path()));
         let command = command.args(options).stderr(log.writer());
         let mut child = command.spawn().expect("The broker's binary must start.");
-        let deadline = Instant::now() + READY_WITHIN;
+        let deadline = Instant::now() + READY_TIMEOUT;
         while !log.since(0).contains(words) && Instant::now() < deadline {
-            std::thread::sleep(READY_LOOK_AGAIN);
+            std::thread::sleep(LOG_POLL_INTERVAL);
         }
         then();
         end(&mut child);
         let text = log.since(0);
-        assert!(text.contains(words), "expected {words:?}; came:\n{text}");
+        assert!(text.contains(words), "expected {words:?}; got:\n{text}");
         text
     }
 
@@ -480,28 +480,24 @@ impl BrokerProcess {
         );
     }
 
-    /// Waits for a process that was asked to end.
+    /// Waits for the process to exit after [`Self::send_term`].
     ///
     /// # Panics
-    /// When it does not end.
+    /// If it does not exit in time.
     #[track_caller]
-    pub fn wait_for_end(&mut self) -> ExitStatus {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         let mut running = self.running.take().expect("The broker runs.");
-        let deadline = Instant::now() + ENDS_WITHIN;
+        let deadline = Instant::now() + EXIT_TIMEOUT;
         loop {
-            if let Some(status) = running
-                .child
-                .try_wait()
-                .expect("Our own child can be asked.")
-            {
-                end_watch(running.watch);
+            if let Some(status) = running.child.try_wait().expect("The child can be polled.") {
+                stop_watchdog(running.watchdog);
                 return status;
             }
             if Instant::now() > deadline {
                 end(&mut running.child);
-                end_watch(running.watch);
+                stop_watchdog(running.watchdog);
                 panic!(
-                    "expected the broker to end; it ran on:\n{}",
+                    "expected the broker to exit; it kept running:\n{}",
                     self.stderr_tail()
                 );
             }
@@ -509,11 +505,11 @@ impl BrokerProcess {
         }
     }
 
-    /// TERM and the wait for the end.
+    /// Sends SIGTERM and waits for the exit.
     #[track_caller]
     pub fn terminate(&mut self) -> ExitStatus {
         self.send_term();
-        self.wait_for_end()
+        self.wait_for_exit()
     }
 
     /// Whether the process still runs.
@@ -522,7 +518,7 @@ impl BrokerProcess {
         running.is_some_and(|running| matches!(running.child.try_wait(), Ok(None)))
     }
 
-    /// Resident memory of the process, in octets.
+    /// Resident memory of the process, in bytes.
     #[track_caller]
     pub fn rss_bytes(&self) -> u64 {
         let path = format!("/proc/{}/status", self.running().child.id());
@@ -530,7 +526,7 @@ impl BrokerProcess {
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kib = line.and_then(|line| line.trim().trim_end_matches("kB").trim().parse().ok());
         kib.map(|kib: u64| kib * 1024)
-            .expect("The kernel tells VmRSS of a running process.")
+            .expect("The kernel reports VmRSS of a running process.")
     }
 
     /// CPU time that the process has used.
@@ -538,12 +534,12 @@ impl BrokerProcess {
     pub fn cpu_time(&self) -> Duration {
         let path = format!("/proc/{}/stat", self.running().child.id());
         let stat = fs::read_to_string(&path).expect("The broker must still run.");
-        // Behind the name, which may hold spaces: user and system time are fields 14 and 15.
+        // Skip the name, which may contain spaces. User and system time are fields 14 and 15.
         let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let ticks = |place: usize| -> u64 {
             let field = fields.get(place).and_then(|field| field.parse().ok());
-            field.expect("The kernel tells the times of a running process.")
+            field.expect("The kernel reports the times of a running process.")
         };
         Duration::from_millis(
             (ticks(11) + ticks(12)) * 1000 / rustix::param::clock_ticks_per_second(),
@@ -555,7 +551,7 @@ impl BrokerProcess {
         self.data_dir.path()
     }
 
-    /// Octets that the data directory takes on disk.
+    /// Bytes that the data directory takes on disk.
     pub fn disk_bytes(&self) -> u64 {
         disk_bytes(self.data_dir.path())
     }
@@ -609,7 +605,7 @@ impl ReadyLine {
     }
 }
 
-/// Whether an exit was the orderly one.
+/// Whether the process exited with code 0.
 pub fn is_clean_exit(status: ExitStatus) -> bool {
     status.code() == Some(0) && status.signal().is_none()
 }
@@ -631,10 +627,9 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
-/// A shell that waits for the end of its input, which is the end of this process, and then ends the
-/// broker and removes its data. It stands in a process group of its own so that an interrupt from
-/// the keyboard does not end it before its work.
-fn watch(broker: u32, data_dir: &Path) -> Child {
+/// Starts a shell that kills the broker and removes its data when its standard input closes, which
+/// happens when the test process exits. It has its own process group so that it survives Ctrl-C.
+fn watchdog(broker: u32, data_dir: &Path) -> Child {
     Command::new("sh")
         .args([
             "-c",
@@ -651,10 +646,10 @@ fn watch(broker: u32, data_dir: &Path) -> Child {
         .expect("A shell must be there.")
 }
 
-fn end_watch(mut watch: Child) {
-    // Killed before its input ends, so that it does not act.
-    let _ = watch.kill();
-    let _ = watch.wait();
+fn stop_watchdog(mut watchdog: Child) {
+    // Kill it before its standard input closes, so that it does not clean up.
+    let _ = watchdog.kill();
+    let _ = watchdog.wait();
 }
 
 fn disk_bytes(dir: &Path) -> u64 {

@@ -1,5 +1,5 @@
-//! One channel of a raw connection: the calls that tests make most, each checked for its right
-//! answer. Knows the shape of answers, not what a broker should decide.
+//! One channel of a raw connection, with helpers for common AMQP calls. Each helper checks that the
+//! matching reply arrives, and leaves assertions on its content to the test.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,25 +7,25 @@ use std::time::Duration;
 
 use test_kit::wait::{expect_soon, poll_for};
 
-use crate::connection::{Close, Connection, Content, Instead, QUIET, TIMEOUT, encode_publish};
+use crate::connection::{Close, Connection, Content, QUIET, TIMEOUT, WaitError, encode_publish};
 use crate::request::{self, ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 use crate::wire::{Argument, Method, Properties, Table, frame};
 
-/// A message handed out by the broker.
+/// A message received through `basic.deliver` or `basic.get-ok`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Delivery {
     /// The consumer; empty for an answer to basic.get.
     pub consumer_tag: String,
     /// The delivery tag.
     pub tag: u64,
-    /// Handed out before.
+    /// The redelivered flag.
     pub redelivered: bool,
     /// Exchange of the publish.
     pub exchange: String,
     /// Routing key of the publish.
     pub routing_key: String,
-    /// Messages still ready behind this one; only basic.get tells.
-    pub ready_behind: Option<u64>,
+    /// The ready messages left in the queue. Only `basic.get-ok` reports this.
+    pub remaining_messages: Option<u64>,
     /// Properties.
     pub properties: Properties,
     /// Body.
@@ -41,7 +41,7 @@ impl Delivery {
     }
 }
 
-/// A message that no queue took.
+/// A message received through `basic.return`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Return {
     /// Reply code.
@@ -77,7 +77,7 @@ pub struct Channel {
     confirms: Rc<Confirms>,
 }
 
-/// Numbers of publishes in confirm mode.
+/// Publish sequence numbers in confirm mode.
 #[derive(Debug, Default)]
 struct Confirms {
     selected: Cell<bool>,
@@ -123,7 +123,7 @@ impl Channel {
         self.wait_for(&[&format!("{}-ok", method.name)]).0
     }
 
-    /// Sends a method that must end in a close.
+    /// Sends a method that the broker must refuse, and returns the resulting close.
     #[track_caller]
     pub fn refused(&self, method: &Method) -> Close {
         self.send(method);
@@ -142,7 +142,7 @@ impl Channel {
         self.call(&request::basic_qos(0));
     }
 
-    /// The orderly end of the channel.
+    /// Closes the channel and waits for `close-ok`.
     #[track_caller]
     pub fn close(&self) {
         self.call(&request::channel_close());
@@ -182,7 +182,7 @@ impl Channel {
         ));
     }
 
-    /// Takes a binding away.
+    /// Removes a binding.
     #[track_caller]
     pub fn unbind(&self, queue: &str, exchange: &str, binding_key: &str) {
         self.call(&request::queue_unbind(
@@ -199,27 +199,27 @@ impl Channel {
         self.declare(&QueueSpec::passive(queue)).ready
     }
 
-    /// Waits until `queue` has just `wanted` messages ready.
+    /// Waits until `queue` has exactly `wanted` ready messages.
     #[track_caller]
     pub fn expect_ready(&self, queue: &str, wanted: u64) {
-        let look = || self.ready(queue);
-        expect_soon(&format!("messages ready in {queue}"), &wanted, look);
+        let current = || self.ready(queue);
+        expect_soon(&format!("messages ready in {queue}"), &wanted, current);
     }
 
-    /// Waits until `queue` has just `wanted` consumers.
+    /// Waits until `queue` has exactly `wanted` consumers.
     #[track_caller]
     pub fn expect_consumers(&self, queue: &str, wanted: u64) {
-        let look = || self.declare(&QueueSpec::passive(queue)).consumers;
-        expect_soon(&format!("consumers of {queue}"), &wanted, look);
+        let current = || self.declare(&QueueSpec::passive(queue)).consumers;
+        expect_soon(&format!("consumers of {queue}"), &wanted, current);
     }
 
-    /// Deletes a queue and tells how many messages were ready in it.
+    /// Deletes a queue and returns the number of ready messages that it had.
     #[track_caller]
     pub fn delete(&self, queue: &str) -> u64 {
         self.call(&request::queue_delete(queue)).number(0)
     }
 
-    /// Purges a queue and tells how many messages went.
+    /// Purges a queue and returns the number of removed messages.
     #[track_caller]
     pub fn purge(&self, queue: &str) -> u64 {
         self.call(&request::queue_purge(queue)).number(0)
@@ -240,10 +240,10 @@ impl Channel {
         let mut method = request::basic_publish(publication);
         let replaced = frame::ENVELOPE_BYTES + method.encode().len();
         method.arguments[2] = Argument::ShortString(routing_key.to_vec());
-        let mut octets = frame::frame(frame::METHOD, self.number, &method.encode());
+        let mut bytes = frame::frame(frame::METHOD, self.number, &method.encode());
         let whole = encode_publish(self.number, publication, self.connection.frame_max());
-        octets.extend_from_slice(&whole[replaced..]);
-        self.connection.send_bytes(&octets);
+        bytes.extend_from_slice(&whole[replaced..]);
+        self.connection.send_bytes(&bytes);
         assert!(self.outcomes().iter().all(|(_, ack)| *ack), "a nack");
     }
 
@@ -261,7 +261,7 @@ impl Channel {
         let (method, _) = self.wait_for(&[name]);
         match &method.arguments[if name == "basic.deliver" { 4 } else { 3 }] {
             Argument::ShortString(key) => key.clone(),
-            other => panic!("expected a routing key in {name}; came {other:?}"),
+            other => panic!("expected a routing key in {name}; got {other:?}"),
         }
     }
 
@@ -269,17 +269,17 @@ impl Channel {
     #[track_caller]
     pub fn publish_at_once(&self, publications: &[Publication]) {
         self.count_published(publications.len() as u64);
-        let octets = |one| encode_publish(self.number, one, self.connection.frame_max());
+        let bytes = |one| encode_publish(self.number, one, self.connection.frame_max());
         self.connection
-            .send_bytes(&publications.iter().flat_map(octets).collect::<Vec<_>>());
+            .send_bytes(&publications.iter().flat_map(bytes).collect::<Vec<_>>());
     }
 
     /// Sends methods in one write.
     #[track_caller]
     pub fn send_at_once(&self, methods: impl IntoIterator<Item = Method>) {
-        let octets = |one: Method| frame::frame(frame::METHOD, self.number, &one.encode());
+        let bytes = |one: Method| frame::frame(frame::METHOD, self.number, &one.encode());
         self.connection
-            .send_bytes(&methods.into_iter().flat_map(octets).collect::<Vec<_>>());
+            .send_bytes(&methods.into_iter().flat_map(bytes).collect::<Vec<_>>());
     }
 
     fn count_published(&self, count: u64) {
@@ -321,22 +321,22 @@ impl Channel {
         }
     }
 
-    /// Waits until every publish since the last call is settled: number and whether it was an ack.
+    /// Waits for all outstanding confirms. Returns each sequence number and whether it was acked.
     #[track_caller]
     pub fn outcomes(&self) -> Vec<(u64, bool)> {
-        let mut open: Vec<u64> =
+        let mut unconfirmed: Vec<u64> =
             (self.confirms.settled.get() + 1..=self.confirms.published.get()).collect();
         let mut outcomes = Vec::new();
-        while !open.is_empty() {
+        while !unconfirmed.is_empty() {
             let (method, _) = self.wait_for(&["basic.ack", "basic.nack"]);
             let (tag, multiple) = (method.number(0), method.bit(1));
-            let meant = |number: &u64| *number == tag || (multiple && *number <= tag);
-            let settled: Vec<u64> = open.iter().copied().filter(meant).collect();
+            let is_covered = |number: &u64| *number == tag || (multiple && *number <= tag);
+            let settled: Vec<u64> = unconfirmed.iter().copied().filter(is_covered).collect();
             assert!(
                 !settled.is_empty(),
-                "{method:?} settles nothing; open are {open:?}"
+                "{method:?} settles nothing; unconfirmed: {unconfirmed:?}"
             );
-            open.retain(|number| !meant(number));
+            unconfirmed.retain(|number| !is_covered(number));
             outcomes.extend(
                 settled
                     .into_iter()
@@ -348,7 +348,7 @@ impl Channel {
         outcomes
     }
 
-    /// Publishes and waits for the confirm: whether it was an ack.
+    /// Publishes, waits for the confirm, and returns whether it was an ack.
     #[track_caller]
     pub fn publish_confirmed(&self, publication: &Publication) -> bool {
         self.confirm_select();
@@ -371,13 +371,13 @@ impl Channel {
         }
     }
 
-    /// basic.get with acknowledgement.
+    /// `basic.get` with manual acknowledgement.
     #[track_caller]
     pub fn get(&self, queue: &str) -> Option<Delivery> {
         self.get_by(queue, false)
     }
 
-    /// basic.get that settles at once.
+    /// `basic.get` with automatic acknowledgement.
     #[track_caller]
     pub fn take(&self, queue: &str) -> Option<Delivery> {
         self.get_by(queue, true)
@@ -394,7 +394,7 @@ impl Channel {
             redelivered: method.bit(1),
             exchange: method.text(2),
             routing_key: method.text(3),
-            ready_behind: Some(method.number(4)),
+            remaining_messages: Some(method.number(4)),
             properties: content.properties,
             body: content.body,
             frame_bytes: content.frame_bytes,
@@ -409,7 +409,7 @@ impl Channel {
         found.expect("It was checked.")
     }
 
-    /// The texts of all messages ready, taken out.
+    /// Removes all ready messages and returns their bodies as text.
     #[track_caller]
     pub fn take_all(&self, queue: &str) -> Vec<String> {
         std::iter::from_fn(|| self.take(queue))
@@ -417,8 +417,8 @@ impl Channel {
             .collect()
     }
 
-    /// Takes `count` messages out of a queue that refused them at first, and answers their texts, sorted. Declares
-    /// queues meanwhile, which makes the broker retry.
+    /// Takes `count` messages from a queue that refused them at first, and returns their sorted
+    /// texts. Declares queues meanwhile, which makes the broker retry.
     #[track_caller]
     pub fn take_retried(&self, queue: &str, count: usize) -> Vec<String> {
         let texts = std::cell::RefCell::new(Vec::new());
@@ -434,7 +434,7 @@ impl Channel {
         texts
     }
 
-    /// Starts a consumer and tells its tag.
+    /// Starts a consumer and returns its tag.
     #[track_caller]
     pub fn consume(&self, spec: &ConsumerSpec) -> String {
         self.call(&request::basic_consume(spec)).text(0)
@@ -462,10 +462,11 @@ impl Channel {
     /// The next delivery, if one comes in time.
     #[track_caller]
     pub fn delivery_within(&self, limit: Duration) -> Option<Delivery> {
-        let came = self
+        let received = self
             .connection
             .wait_within(self.number, &["basic.deliver"], limit);
-        came.ok()
+        received
+            .ok()
             .map(|(method, content)| delivery(&method, content))
     }
 
@@ -491,36 +492,36 @@ impl Channel {
             .connection
             .wait_within(self.number, &["basic.deliver"], QUIET)
         {
-            Err(Instead::Nothing(_)) => {}
+            Err(WaitError::TimedOut(_)) => {}
             Ok((method, content)) => {
                 panic!(
-                    "expected no delivery; came: {:?}",
+                    "expected no delivery; got: {:?}",
                     delivery(&method, content)
                 )
             }
-            Err(instead) => panic!("expected no delivery; came: {instead}"),
+            Err(error) => panic!("expected no delivery; got: {error}"),
         }
     }
 
-    /// Waits for a basic.cancel from the broker and tells the consumer tag.
+    /// Waits for a `basic.cancel` from the broker and returns the consumer tag.
     #[track_caller]
     pub fn expect_cancel(&self) -> String {
         self.wait_for(&["basic.cancel"]).0.text(0)
     }
 
-    /// Settles one delivery.
+    /// Acknowledges one delivery.
     #[track_caller]
     pub fn ack(&self, delivery: &Delivery) {
         self.send(&request::basic_ack(delivery.tag, false));
     }
 
-    /// Gives one delivery back to its queue.
+    /// Nacks one delivery with requeue.
     #[track_caller]
     pub fn requeue(&self, delivery: &Delivery) {
         self.send(&request::basic_nack(delivery.tag, false, true));
     }
 
-    /// Rejects one delivery for good.
+    /// Rejects one delivery without requeue.
     #[track_caller]
     pub fn discard(&self, delivery: &Delivery) {
         self.send(&request::basic_reject(delivery.tag, false));
@@ -535,7 +536,7 @@ fn delivery(method: &Method, content: Option<Content>) -> Delivery {
         redelivered: method.bit(2),
         exchange: method.text(3),
         routing_key: method.text(4),
-        ready_behind: None,
+        remaining_messages: None,
         properties: content.properties,
         body: content.body,
         frame_bytes: content.frame_bytes,

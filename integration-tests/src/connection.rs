@@ -1,6 +1,6 @@
-//! A raw AMQP connection over a blocking socket: sends exactly what it is told, right or wrong, and
-//! shows exactly what came. Knows the handshake and how content is put together; every wait has an
-//! end, and every failed expectation tells what was wanted and what came.
+//! A raw AMQP connection over a blocking socket. It sends exactly what the test specifies, valid or
+//! not, and exposes exactly what it receives. Every wait has a timeout, and every failure message
+//! shows what was expected and what arrived.
 
 use std::cell::{Ref, RefCell, RefMut};
 use std::collections::VecDeque;
@@ -20,12 +20,12 @@ use crate::wire::frame;
 use crate::wire::method::id_of;
 use crate::wire::{Method, Properties, Table};
 
-/// How long nothing may come before a test believes that nothing comes.
+/// How long a test waits to check that nothing arrives.
 pub const QUIET: Duration = Duration::from_millis(300);
 /// The header that opens AMQP 0-9-1.
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
 
-/// What a close is about.
+/// Whether a channel or the whole connection was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// `channel.close`
@@ -43,7 +43,7 @@ pub struct Close {
     pub code: u16,
     /// Reply text.
     pub text: String,
-    /// Class and method at fault; 0 and 0 when none is.
+    /// The class and method ids of the failing method, or `(0, 0)` if there is none.
     pub fault: (u16, u16),
 }
 
@@ -90,13 +90,13 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and says nothing.
+    /// Opens a TCP connection without starting the handshake.
     #[track_caller]
     pub fn dial(address: SocketAddr) -> Connection {
         Connection::try_dial(address).expect("The broker must accept connections.")
     }
 
-    /// Connects and says nothing, if the broker listens.
+    /// Like [`Self::dial`], but returns an error instead of panicking.
     pub fn try_dial(address: SocketAddr) -> io::Result<Connection> {
         let wire = Wire::connect(address)?;
         Ok(Connection {
@@ -132,7 +132,7 @@ impl Connection {
         Connection::try_open_as(address, &Login::default(), limit)
     }
 
-    /// The same as somebody else.
+    /// Like [`Self::try_open`], with another login.
     pub fn try_open_as(address: SocketAddr, login: &Login, limit: Duration) -> Option<Connection> {
         let connection = Connection::try_dial(address).ok()?;
         let answer = |to: &str| connection.wait_within(0, &[to], limit).ok();
@@ -157,8 +157,8 @@ impl Connection {
     pub fn try_call(&self, channel: u16, method: &Method, limit: Duration) -> Option<Method> {
         self.try_send(channel, method).then_some(())?;
         let answer = format!("{}-ok", method.name);
-        let came = self.wait_within(channel, &[&answer], limit);
-        came.ok().map(|(method, _)| method)
+        let received = self.wait_within(channel, &[&answer], limit);
+        received.ok().map(|(method, _)| method)
     }
 
     /// Header, start and start-ok, up to the broker's tune.
@@ -169,7 +169,7 @@ impl Connection {
         self.expect_tune()
     }
 
-    /// Sends the protocol header and takes connection.start.
+    /// Sends the protocol header and waits for `connection.start`.
     #[track_caller]
     pub fn start(&self) -> Method {
         self.send_bytes(&PROTOCOL_HEADER);
@@ -178,19 +178,19 @@ impl Connection {
         start
     }
 
-    /// Takes connection.tune.
+    /// Waits for `connection.tune`.
     #[track_caller]
     pub fn expect_tune(&self) -> Tune {
         let (tune, _) = self.wait_for(0, &["connection.tune"]);
         Tune::read(&tune)
     }
 
-    /// What the broker said about itself.
+    /// Returns the server properties from `connection.start`.
     pub fn server_properties(&self) -> Table {
         self.wire().server_properties.clone()
     }
 
-    /// The agreed size of a whole frame.
+    /// Returns the negotiated maximum frame size.
     pub fn frame_max(&self) -> usize {
         self.wire().frame_max
     }
@@ -203,7 +203,7 @@ impl Connection {
         self.unopened_channel(number)
     }
 
-    /// A channel that nobody opened, for tests of just that.
+    /// Returns a handle to a channel without sending `channel.open`.
     pub fn unopened_channel(&self, number: u16) -> Channel {
         Channel::new(self.clone(), number)
     }
@@ -214,26 +214,26 @@ impl Connection {
         self.send_bytes(&frame::frame(frame::METHOD, channel, &method.encode()));
     }
 
-    /// Sends octets as they are.
+    /// Sends bytes as they are.
     #[track_caller]
-    pub fn send_bytes(&self, octets: &[u8]) {
-        self.try_send_bytes(octets)
+    pub fn send_bytes(&self, bytes: &[u8]) {
+        self.try_send_bytes(bytes)
             .expect("The broker must keep the socket open for this.");
     }
 
-    /// Sends octets as they are; an ended socket is an answer, not a failure.
-    pub fn try_send_bytes(&self, octets: &[u8]) -> io::Result<()> {
-        self.wire_mut().stream.write_all(octets)
+    /// Sends raw bytes. Returns an error instead of panicking if the socket is closed.
+    pub fn try_send_bytes(&self, bytes: &[u8]) -> io::Result<()> {
+        self.wire_mut().stream.write_all(bytes)
     }
 
-    /// Sends a method; whether the socket took it.
+    /// Sends a method and returns whether the write succeeded.
     pub fn try_send(&self, channel: u16, method: &Method) -> bool {
-        let octets = frame::frame(frame::METHOD, channel, &method.encode());
-        self.try_send_bytes(&octets).is_ok()
+        let bytes = frame::frame(frame::METHOD, channel, &method.encode());
+        self.try_send_bytes(&bytes).is_ok()
     }
 
-    /// The socket itself, for floods that have no time for whole methods; what was received and
-    /// not looked at is lost.
+    /// Returns the socket, for load tests that cannot afford to decode every method. Buffered input
+    /// is discarded.
     ///
     /// # Panics
     /// When other handles to the connection are still there.
@@ -243,14 +243,14 @@ impl Connection {
         wire.into_inner().stream
     }
 
-    /// Sends a message, its body cut at the agreed frame size.
+    /// Publishes a message, splitting its body at the negotiated frame size.
     #[track_caller]
     pub fn publish(&self, channel: u16, publication: &Publication) {
-        let octets = encode_publish(channel, publication, self.frame_max());
-        self.send_bytes(&octets);
+        let bytes = encode_publish(channel, publication, self.frame_max());
+        self.send_bytes(&bytes);
     }
 
-    /// What came next, within `limit`; what is set aside comes first.
+    /// Returns the next event within `limit`, starting with those that earlier waits skipped.
     #[track_caller]
     pub fn receive(&self, limit: Duration) -> Option<Incoming> {
         if let Some(incoming) = self.wire_mut().inbox.pop_front() {
@@ -259,32 +259,32 @@ impl Connection {
         self.wire_mut().read(Instant::now() + limit)
     }
 
-    /// Waits for one of `names` on `channel`; all else stays for later.
+    /// Waits for one of `names` on `channel`. Other events are kept for later calls.
     ///
     /// # Panics
-    /// When a close or the end of the socket comes instead, or nothing in time.
+    /// On a close, a disconnect or a timeout.
     #[track_caller]
     pub fn wait_for(&self, channel: u16, names: &[&str]) -> (Method, Option<Content>) {
         match self.wait_within(channel, names, TIMEOUT) {
-            Ok(came) => came,
-            Err(instead) => panic!("expected {names:?} on channel {channel}; came: {instead}"),
+            Ok(received) => received,
+            Err(error) => panic!("expected {names:?} on channel {channel}; got: {error}"),
         }
     }
 
-    /// Like `wait_for`, with an end of its own and an answer for every outcome.
+    /// Like `wait_for`, but with its own timeout, and returns an error instead of panicking.
     #[track_caller]
     pub fn wait_within(
         &self,
         channel: u16,
         names: &[&str],
         limit: Duration,
-    ) -> Result<(Method, Option<Content>), Instead> {
+    ) -> Result<(Method, Option<Content>), WaitError> {
         let deadline = Instant::now() + limit;
-        let mut passed = VecDeque::new();
+        let mut skipped = VecDeque::new();
         let outcome = loop {
             let next = self.wire_mut().inbox.pop_front();
             let Some(incoming) = next.or_else(|| self.wire_mut().read(deadline)) else {
-                break Err(Instead::Nothing(names_of(&passed)));
+                break Err(WaitError::TimedOut(names_of(&skipped)));
             };
             match &incoming {
                 Incoming::Method {
@@ -296,28 +296,28 @@ impl Connection {
                         break Ok((method.clone(), content.clone()));
                     }
                     if let Some(close) = self.answer_close(*on, channel, method) {
-                        break Err(Instead::Closed(close));
+                        break Err(WaitError::Closed(close));
                     }
                 }
-                Incoming::Gone => break Err(Instead::Gone(names_of(&passed))),
+                Incoming::Gone => break Err(WaitError::Gone(names_of(&skipped))),
                 Incoming::Heartbeat => {}
             }
-            passed.push_back(incoming);
+            skipped.push_back(incoming);
         };
         let mut wire = self.wire_mut();
-        passed.append(&mut wire.inbox);
-        wire.inbox = passed;
+        skipped.append(&mut wire.inbox);
+        wire.inbox = skipped;
         outcome
     }
 
-    /// A close of the awaited channel or of the connection, answered as a client must.
+    /// If `method` closes the awaited channel or the connection, replies with `close-ok`.
     fn answer_close(&self, on: u16, awaited: u16, method: &Method) -> Option<Close> {
         let (scope, answer) = match method.name {
             "connection.close" => (Scope::Connection, "connection.close-ok"),
             "channel.close" if on == awaited => (Scope::Channel, "channel.close-ok"),
             _ => return None,
         };
-        // The broker may have ended the socket right behind its close.
+        // The broker may have closed the socket right after sending its close.
         let answer = Method::new(answer, vec![]);
         let _ = self.try_send_bytes(&frame::frame(frame::METHOD, on, &answer.encode()));
         Some(Close::read(scope, method))
@@ -327,8 +327,8 @@ impl Connection {
     #[track_caller]
     pub fn expect_close(&self, channel: u16) -> Close {
         match self.wait_within(channel, &[], TIMEOUT) {
-            Err(Instead::Closed(close)) => close,
-            Err(instead) => panic!("expected a close on channel {channel}; came: {instead}"),
+            Err(WaitError::Closed(close)) => close,
+            Err(error) => panic!("expected a close on channel {channel}; got: {error}"),
             Ok(_) => unreachable!("No method was asked for."),
         }
     }
@@ -337,8 +337,8 @@ impl Connection {
     #[track_caller]
     pub fn expect_gone(&self) {
         match self.wait_within(0, &[], TIMEOUT) {
-            Err(Instead::Gone(_)) => {}
-            Err(instead) => panic!("expected the end of the socket; came: {instead}"),
+            Err(WaitError::Gone(_)) => {}
+            Err(error) => panic!("expected the end of the socket; got: {error}"),
             Ok(_) => unreachable!("No method was asked for."),
         }
     }
@@ -348,33 +348,33 @@ impl Connection {
     pub fn expect_quiet(&self) {
         match self.receive(QUIET) {
             None | Some(Incoming::Heartbeat) => {}
-            Some(came) => panic!("expected nothing for {QUIET:?}; came: {came:?}"),
+            Some(received) => panic!("expected nothing for {QUIET:?}; got: {received:?}"),
         }
     }
 
-    /// The first raw octets that came, before they are taken for frames.
+    /// Reads raw bytes from the socket without parsing them as frames.
     #[track_caller]
     pub fn receive_bytes(&self, count: usize) -> Vec<u8> {
-        let mut octets = vec![0; count];
+        let mut bytes = vec![0; count];
         let mut wire = self.wire_mut();
         wire.stream
             .set_read_timeout(Some(TIMEOUT))
-            .expect("A positive time is a valid one.");
-        let read = wire.stream.read_exact(&mut octets);
-        read.unwrap_or_else(|error| panic!("expected {count} octets; came: {error}"));
-        octets
+            .expect("The timeout is not zero.");
+        let read = wire.stream.read_exact(&mut bytes);
+        read.unwrap_or_else(|error| panic!("expected {count} bytes; got: {error}"));
+        bytes
     }
 
-    /// The orderly end.
+    /// Closes the connection and waits for `close-ok`.
     #[track_caller]
     pub fn close(&self) {
         self.send(0, &request::connection_close());
         self.wait_for(0, &["connection.close-ok"]);
     }
 
-    /// Ends the socket with nothing said; other handles see it as gone.
+    /// Shuts the socket down without an AMQP close. This affects all handles.
     pub fn drop_socket(&self) {
-        // A socket that the broker has ended already is as good.
+        // The broker may have closed the socket already.
         let _ = self.wire().stream.shutdown(std::net::Shutdown::Both);
     }
 
@@ -387,35 +387,35 @@ impl Connection {
     }
 }
 
-/// What came instead of what was awaited.
+/// Why an awaited method did not arrive.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Instead {
-    /// A close.
+pub enum WaitError {
+    /// The broker closed the channel or the connection.
     Closed(Close),
-    /// The end of the socket; before it, these.
+    /// The socket was closed. Lists what arrived before that.
     Gone(Vec<String>),
-    /// Nothing in time; before that, these.
-    Nothing(Vec<String>),
+    /// The wait timed out. Lists what arrived before that.
+    TimedOut(Vec<String>),
 }
 
-impl std::fmt::Display for Instead {
+impl std::fmt::Display for WaitError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Instead::Closed(close) => write!(f, "{close:?}"),
-            Instead::Gone(before) => write!(f, "the end of the socket, after {before:?}"),
-            Instead::Nothing(before) => write!(f, "nothing in time, after {before:?}"),
+            WaitError::Closed(close) => write!(f, "{close:?}"),
+            WaitError::Gone(before) => write!(f, "the end of the socket, after {before:?}"),
+            WaitError::TimedOut(before) => write!(f, "a timeout, after {before:?}"),
         }
     }
 }
 
-fn names_of(passed: &VecDeque<Incoming>) -> Vec<String> {
+fn names_of(skipped: &VecDeque<Incoming>) -> Vec<String> {
     let name = |incoming: &Incoming| match incoming {
         Incoming::Method {
             channel, method, ..
         } => format!("{} on {channel}", method.name),
         other => format!("{other:?}"),
     };
-    passed.iter().map(name).collect()
+    skipped.iter().map(name).collect()
 }
 
 /// `connection.open`
@@ -437,13 +437,13 @@ pub fn header_payload(body_bytes: u64, properties: &Properties) -> Vec<u8> {
 /// All frames of a publish.
 pub fn encode_publish(channel: u16, publication: &Publication, frame_max: usize) -> Vec<u8> {
     let method = request::basic_publish(publication).encode();
-    let mut octets = frame::frame(frame::METHOD, channel, &method);
+    let mut bytes = frame::frame(frame::METHOD, channel, &method);
     let header = header_payload(publication.body.len() as u64, &publication.properties);
-    octets.extend(frame::frame(frame::HEADER, channel, &header));
+    bytes.extend(frame::frame(frame::HEADER, channel, &header));
     for part in publication.body.chunks(frame_max - frame::ENVELOPE_BYTES) {
-        octets.extend(frame::frame(frame::BODY, channel, part));
+        bytes.extend(frame::frame(frame::BODY, channel, part));
     }
-    octets
+    bytes
 }
 
 /// The response of mechanism AMQPLAIN: a table without its length.

@@ -1,7 +1,6 @@
-//! The tests in which this broker wants to differ from RabbitMQ, with reasons.
-//! Knows the list's form and nothing of what the tests do.
+//! Parses the list of conformance tests in which SluiceMQ deliberately differs from RabbitMQ.
 
-/// The list, one entry a test.
+/// The list, with one entry per test.
 const LIST: &str = include_str!("../conformance/differences.yaml");
 
 /// A test that RabbitMQ is expected to fail.
@@ -9,22 +8,22 @@ const LIST: &str = include_str!("../conformance/differences.yaml");
 pub struct Difference {
     /// Path of the test inside the conformance suite, such as `basic::get::name`.
     pub test: String,
-    /// It fails there by chance only: a race that this broker does not have.
-    pub by_chance: bool,
-    /// Why this broker does it otherwise.
+    /// Whether RabbitMQ fails it only sometimes, because of a race that SluiceMQ does not have.
+    pub is_intermittent: bool,
+    /// Why SluiceMQ behaves differently.
     pub reason: String,
 }
 
-/// All wanted differences.
+/// Returns all deliberate differences.
 ///
 /// # Panics
-/// When the list has another form than `- test: …` lines, or `- race: …` for what fails there by chance,
-/// each with a `reason: …` below.
+/// If the list is malformed. Each entry is a `- test: …` line, or `- race: …` for an intermittent
+/// failure, followed by a `reason: …` line.
 pub fn differences() -> Vec<Difference> {
     parse(LIST)
 }
 
-/// The wanted difference of one test, if it is listed.
+/// Returns the entry for a test, if it is listed.
 pub fn difference_of(test: &str) -> Option<Difference> {
     differences()
         .into_iter()
@@ -41,16 +40,16 @@ fn parse(list: &str) -> Vec<Difference> {
         }
         let always = line.strip_prefix("- test:").map(|name| (name, false));
         let race = || line.strip_prefix("- race:").map(|name| (name, true));
-        if let Some((name, by_chance)) = always.or_else(race) {
+        if let Some((name, is_intermittent)) = always.or_else(race) {
             assert!(test.is_none(), "differences.yaml: {test:?} has no reason");
-            test = Some((unquoted(name).to_owned(), by_chance));
+            test = Some((unquoted(name).to_owned(), is_intermittent));
         } else if let Some(reason) = line.strip_prefix("reason:") {
-            let (test, by_chance) = test
+            let (test, is_intermittent) = test
                 .take()
                 .expect("differences.yaml: a reason follows its test.");
             found.push(Difference {
                 test,
-                by_chance,
+                is_intermittent,
                 reason: unquoted(reason).to_owned(),
             });
         } else {
@@ -73,9 +72,9 @@ mod tests {
     fn a_list_is_read_entry_by_entry() {
         let list = "# why\ndifferences:\n  - test: a::b\n    reason: \"One: two.\"\n\
                     - race: c\n    reason: \"Three.\"\n";
-        let wanted = |test: &str, by_chance, reason: &str| Difference {
+        let wanted = |test: &str, is_intermittent, reason: &str| Difference {
             test: test.to_owned(),
-            by_chance,
+            is_intermittent,
             reason: reason.to_owned(),
         };
         let wanted = [

@@ -1,5 +1,5 @@
-//! What one conformance test gets: a broker to talk to, names that nobody else uses, and the
-//! clearing up afterwards. Knows which broker is under test; the rules are the tests' own.
+//! The fixture of a conformance test: selects the broker under test, generates unique names, and
+//! cleans up afterwards.
 
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
@@ -29,16 +29,16 @@ const METRICS_ADDRESS: &str = "SLUICEMQ_TEST_METRICS";
 const LED_ELSEWHERE: &str = "SLUICEMQ_TEST_LED_ELSEWHERE";
 /// If set, our own broker is a cluster of three, and each connection of a test goes to the next node.
 const SPREAD: &str = "SLUICEMQ_TEST_SPREAD";
-/// RabbitMQ's modes where our own defaults differ; the `defaults` tests look at ours.
-const AS_RABBITMQ: &[&str] = &["compatibility.rabbitmq=true"];
+/// Selects RabbitMQ's behaviour where our defaults differ. The `defaults` tests cover ours.
+const RABBITMQ_COMPATIBILITY: &[&str] = &["compatibility.rabbitmq=true"];
 
 /// The broker that the tests of this process share.
 enum Target {
-    /// Of this workspace, started once for the whole test binary: the nodes that tests connect to.
-    /// The first one serves their HTTP requests.
+    /// This workspace's broker, started once per test binary. Tests connect to these nodes, and the
+    /// first one serves their HTTP requests.
     Own(Vec<BrokerProcess>),
-    /// Somebody else's.
-    Foreign {
+    /// A broker that the environment names.
+    External {
         amqp: SocketAddr,
         http: Option<SocketAddr>,
         metrics: Option<SocketAddr>,
@@ -50,19 +50,21 @@ fn target() -> &'static Target {
     TARGET.get_or_init(|| match env::var(ADDRESS) {
         Ok(amqp) => {
             let named = |variable: &str| env::var(variable).ok().map(|at| resolve(&at));
-            Target::Foreign {
+            Target::External {
                 amqp: resolve(&amqp),
                 http: named(HTTP_ADDRESS),
                 metrics: named(METRICS_ADDRESS),
             }
         }
         Err(_) if env::var_os(SPREAD).is_some() => Target::Own(start_three_nodes()),
-        Err(_) if env::var_os(LED_ELSEWHERE).is_some() => Target::Own(vec![start_behind_leader()]),
-        Err(_) => Target::Own(vec![BrokerProcess::start_with(AS_RABBITMQ)]),
+        Err(_) if env::var_os(LED_ELSEWHERE).is_some() => {
+            Target::Own(vec![start_with_remote_leader()])
+        }
+        Err(_) => Target::Own(vec![BrokerProcess::start_with(RABBITMQ_COMPATIBILITY)]),
     })
 }
 
-fn start_behind_leader() -> BrokerProcess {
+fn start_with_remote_leader() -> BrokerProcess {
     static LEADER: OnceLock<BrokerProcess> = OnceLock::new();
     let addresses = crate::ports::free_addresses(2);
     let start = |number: usize| start_node(number, &addresses[..number], &["cluster.group_size=1"]);
@@ -89,7 +91,7 @@ fn start_node(number: usize, known: &[SocketAddr], further: &[&str]) -> BrokerPr
         &format!("listeners.cluster={}", known[number - 1]),
         "cluster.secret=what the nodes of the test know",
     ];
-    BrokerProcess::start_with(&[own.as_slice(), further, AS_RABBITMQ].concat())
+    BrokerProcess::start_with(&[own.as_slice(), further, RABBITMQ_COMPATIBILITY].concat())
 }
 
 fn resolve(address: &str) -> SocketAddr {
@@ -100,7 +102,7 @@ fn resolve(address: &str) -> SocketAddr {
 }
 
 /// Whether the tests are pointed at a broker that is not of this workspace.
-pub fn is_foreign() -> bool {
+pub fn is_external() -> bool {
     env::var_os(ADDRESS).is_some()
 }
 
@@ -120,15 +122,14 @@ pub struct TestContext {
     users: RefCell<Vec<String>>,
 }
 
-/// Runs one conformance test against the shared broker, or against the one that the environment
-/// names; there, a test that is listed as a wanted difference must fail.
+/// Runs a conformance test against the shared broker, or against an external one that the
+/// environment names. On an external broker, a test listed in `differences.yaml` must fail.
 #[track_caller]
 pub fn conformance<F: Fn(&TestContext)>(body: F) {
     run(&test_name::<F>(), &body);
 }
 
-/// Like [`conformance`], in a virtual host that the test has for itself; where no HTTP API is
-/// served, the test says loudly that it did not run.
+/// Like [`conformance`], in a new virtual host. Prints `SKIPPED` if there is no HTTP API.
 #[track_caller]
 pub fn conformance_in_vhost<F: Fn(&Vhost<'_>)>(body: F) {
     let name = test_name::<F>();
@@ -143,16 +144,22 @@ pub fn conformance_in_vhost<F: Fn(&Vhost<'_>)>(body: F) {
 fn run(name: &str, body: &dyn Fn(&TestContext)) {
     let ctx = TestContext::shared();
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| body(&ctx)));
-    ctx.clear_up();
-    match (outcome, is_foreign().then(|| difference_of(name)).flatten()) {
+    ctx.clean_up();
+    match (
+        outcome,
+        is_external().then(|| difference_of(name)).flatten(),
+    ) {
         (Ok(()), None) => {}
-        (Ok(()), Some(difference)) if difference.by_chance => {}
+        (Ok(()), Some(difference)) if difference.is_intermittent => {}
         (Err(_), Some(difference)) => {
-            say(&format!("DIFFERS AS WANTED {name}: {}", difference.reason));
+            print_note(&format!(
+                "EXPECTED DIFFERENCE {name}: {}",
+                difference.reason
+            ));
         }
         (Ok(()), Some(difference)) => {
             panic!(
-                "{name} is listed as a difference ({}) and yet agrees",
+                "{name} is listed as a difference ({}) but passed",
                 difference.reason
             )
         }
@@ -160,7 +167,7 @@ fn run(name: &str, body: &dyn Fn(&TestContext)) {
             if let Target::Own(nodes) = target() {
                 for node in nodes {
                     let (address, log) = (node.address(), node.stderr_tail());
-                    say(&format!("The end of the log of {address}:\n{log}"));
+                    print_note(&format!("The end of the log of {address}:\n{log}"));
                 }
             }
             panic::resume_unwind(cause)
@@ -168,11 +175,10 @@ fn run(name: &str, body: &dyn Fn(&TestContext)) {
     }
 }
 
-/// Runs a test that needs a broker process of its own; pointed at a foreign broker it says loudly
-/// that it did not run.
+/// Runs a test that starts its own broker. Prints `SKIPPED` if an external broker is under test.
 pub fn own_broker<F: FnOnce()>(body: F) {
-    if is_foreign() {
-        say(&format!(
+    if is_external() {
+        print_note(&format!(
             "SKIPPED {}: it needs a broker of its own",
             test_name::<F>()
         ));
@@ -190,9 +196,9 @@ fn test_name<F>() -> String {
         .to_owned()
 }
 
-/// Prints past the test harness, which hides what passing tests say.
-pub fn say(line: &str) {
-    // A closed standard error is nothing to fail for.
+/// Prints a line to standard error, bypassing the test harness's output capture.
+pub fn print_note(line: &str) {
+    // A closed standard error must not fail the test.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
@@ -204,7 +210,7 @@ impl TestContext {
                 addresses: nodes.iter().map(BrokerProcess::address).collect(),
                 ..TestContext::new(nodes[0].address(), nodes[0].management())
             },
-            Target::Foreign { amqp, http, .. } => TestContext::new(*amqp, *http),
+            Target::External { amqp, http, .. } => TestContext::new(*amqp, *http),
         }
     }
 
@@ -244,26 +250,24 @@ impl TestContext {
         self.addresses[0]
     }
 
-    /// The HTTP API as guest, if the broker serves one; a test without it says loudly that it did
-    /// not run.
+    /// Returns an HTTP API client for guest, or prints `SKIPPED` if there is no HTTP API.
     pub fn http(&self, test: &str) -> Option<Http> {
         if self.http.is_none() {
-            say(&format!(
+            print_note(&format!(
                 "SKIPPED {test}: the broker under test serves no HTTP API"
             ));
         }
         self.http.map(Http::new)
     }
 
-    /// Where the metrics of the shared broker are served; a test without them says loudly that it
-    /// did not run.
+    /// Returns a client for the shared broker's metrics, or prints `SKIPPED` if it has none.
     pub fn metrics(&self, test: &str) -> Option<Http> {
         let address = match target() {
             Target::Own(nodes) => nodes[0].metrics(),
-            Target::Foreign { metrics, .. } => *metrics,
+            Target::External { metrics, .. } => *metrics,
         };
         if address.is_none() {
-            say(&format!("SKIPPED {test}: no metrics are served"));
+            print_note(&format!("SKIPPED {test}: no metrics are served"));
         }
         address.map(Http::new)
     }
@@ -292,7 +296,7 @@ impl TestContext {
         name
     }
 
-    /// A name that nobody else uses, nor this test twice.
+    /// Returns a name that is unique across tests and calls.
     pub fn name(&self, stem: &str) -> String {
         let count = self.names.get() + 1;
         self.names.set(count);
@@ -331,9 +335,9 @@ impl TestContext {
         self.connect().channel(1)
     }
 
-    /// Deletes what the test may have declared; what is gone already is as good.
-    fn clear_up(&self) {
-        self.clear_up_over_http();
+    /// Deletes whatever the test may have declared, ignoring objects that no longer exist.
+    fn clean_up(&self) {
+        self.clean_up_over_http();
         let queues = self.queues.borrow();
         let exchanges = self.exchanges.borrow();
         let queues = queues.iter().map(|name| request::queue_delete(name));
@@ -344,17 +348,17 @@ impl TestContext {
                 let channel = connection.channel(number);
                 let answer = format!("{}-ok", method.name);
                 channel.send(&method);
-                // A queue that a dying connection still owns goes with that connection.
+                // An exclusive queue of a closing connection is deleted with that connection.
                 let _ = connection.wait_within(number, &[&answer], crate::connection::TIMEOUT);
             }
             connection.close();
         }));
         if cleared.is_err() {
-            say("The test could not clear up after itself.");
+            print_note("The test could not clean up after itself.");
         }
     }
 
-    fn clear_up_over_http(&self) {
+    fn clean_up_over_http(&self) {
         let Some(http) = self.http.map(Http::new) else {
             return;
         };
@@ -364,7 +368,7 @@ impl TestContext {
             paths.collect()
         };
         for path in [of("vhosts", &self.vhosts), of("users", &self.users)].concat() {
-            // What is gone already is as good; a broker that is gone was told by the test.
+            // Ignore missing objects. If the broker is down, the test has already reported it.
             let _ = panic::catch_unwind(AssertUnwindSafe(|| http.send("DELETE", &path, None)));
         }
     }

@@ -1,7 +1,7 @@
 //! Support for the integration tests: a broker as a child process, a raw AMQP client that sends
 //! exact bytes, and the context of a conformance test.
-//! It looks at the broker from outside only: no crate of the broker is used here, its codec least
-//! of all, so that the tests and the broker cannot share a mistake.
+//! It treats the broker as a black box and uses none of its crates, not even the codec, so that the
+//! tests and the broker cannot share a bug.
 
 pub mod auth_service;
 mod broker_log;
@@ -22,7 +22,7 @@ pub mod wire;
 pub use broker_process::{BrokerProcess, SettingsFile};
 pub use channel::{Channel, Declared, Delivery, Return};
 pub use connection::{Close, Connection};
-pub use fixture::{TestContext, conformance, conformance_in_vhost, own_broker, say};
+pub use fixture::{TestContext, conformance, conformance_in_vhost, own_broker, print_note};
 pub use login::Login;
 pub use request::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
 pub use test_kit::http;

@@ -1,9 +1,8 @@
-//! How a client logs in and what it agrees on: the values of start-ok, tune and tune-ok.
-//! Knows no sockets.
+//! A client's handshake parameters: the values of `start-ok`, `tune` and `tune-ok`.
 
 use crate::wire::{Argument, Method, Table};
 
-/// How to log in and what to agree on.
+/// Credentials and the connection parameters to negotiate.
 #[derive(Clone, Debug)]
 pub struct Login {
     /// User name.
@@ -47,7 +46,7 @@ impl Default for Login {
 }
 
 impl Login {
-    /// Somebody else.
+    /// Returns the default login with other credentials.
     pub fn of(user: &str, password: &str) -> Login {
         Login {
             user: user.to_owned(),
@@ -102,7 +101,7 @@ impl Login {
 pub struct Tune {
     /// Channels open at once.
     pub channel_max: u16,
-    /// Octets of a whole frame.
+    /// The maximum frame size in bytes.
     pub frame_max: u32,
     /// Seconds.
     pub heartbeat_s: u16,
@@ -117,7 +116,7 @@ impl Tune {
         }
     }
 
-    /// The tune-ok that says the same.
+    /// Returns a `tune-ok` with these values.
     pub fn accept(&self) -> Method {
         let (channels, frame) = (self.channel_max.into(), self.frame_max.into());
         Method::new(

@@ -4,17 +4,17 @@ use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Ports that the system gives to nobody who asks for any: none is taken before its node has started.
+/// These lie below the ephemeral range, so the system assigns none before its node has bound it.
 const PORTS: Range<u32> = 12_000..32_000;
 
-/// So many on this machine at which nobody listens.
+/// Returns one unused loopback address per node.
 pub fn free_addresses(nodes: u64) -> Vec<SocketAddr> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
     let port = || {
         let tried = TRIED.fetch_add(1, Ordering::Relaxed);
-        // Other processes begin elsewhere.
-        let place = std::process::id().wrapping_mul(997).wrapping_add(tried);
-        (PORTS.start + place % (PORTS.end - PORTS.start)) as u16
+        // The process id makes concurrent test processes start at different ports.
+        let offset = std::process::id().wrapping_mul(997).wrapping_add(tried);
+        (PORTS.start + offset % (PORTS.end - PORTS.start)) as u16
     };
     let free = std::iter::repeat_with(port).filter_map(|port| {
         let address = SocketAddr::from(([127, 0, 0, 1], port));

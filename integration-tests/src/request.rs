@@ -1,5 +1,4 @@
-//! What a client asks for, as methods ready to send: one function or description a request.
-//! Knows the arguments' order and their usual values; nothing of sockets or answers.
+//! Builders for the AMQP methods that a client sends, with default values for their arguments.
 
 use crate::wire::{Method, Properties, Table};
 
@@ -24,7 +23,7 @@ pub struct QueueSpec {
 }
 
 impl QueueSpec {
-    /// A durable queue whose type nobody names.
+    /// A durable queue without `x-queue-type`.
     pub fn durable(name: &str) -> QueueSpec {
         QueueSpec {
             name: name.to_owned(),
@@ -82,7 +81,7 @@ pub fn queue_declare(spec: &QueueSpec) -> Method {
     queue_declare_method(spec, false)
 }
 
-/// `queue.declare` that wants no answer.
+/// `queue.declare` with `no-wait`.
 pub fn queue_declare_nowait(spec: &QueueSpec) -> Method {
     queue_declare_method(spec, true)
 }
@@ -299,7 +298,7 @@ impl ConsumerSpec {
         self
     }
 
-    /// Wants the queue for itself.
+    /// Requests exclusive access to the queue.
     #[must_use]
     pub fn exclusive(mut self) -> ConsumerSpec {
         self.exclusive = true;
@@ -439,7 +438,7 @@ impl Publication {
         Publication::new("", queue, body)
     }
 
-    /// Wants it back when no queue takes it.
+    /// Sets the mandatory flag, so that an unroutable message is returned.
     #[must_use]
     pub fn mandatory(mut self) -> Publication {
         self.mandatory = true;

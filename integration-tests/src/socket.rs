@@ -1,5 +1,4 @@
-//! The socket of a raw connection: octets in, whole methods with their content out.
-//! Knows frames and how content is put together; what methods mean is the connection's business.
+//! Reads frames from the socket of a raw connection and assembles them into methods with content.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Read};
@@ -12,7 +11,7 @@ use crate::wire::{Method, Properties, Reader, Table};
 
 /// Largest read from the socket at once.
 const READ_BYTES: usize = 64 * 1024;
-/// Octets of a frame until another size was agreed on.
+/// The maximum frame size until one has been negotiated.
 const FRAME_BYTES_UNTUNED: usize = 131_072;
 
 /// What the broker sent, in whole methods.
@@ -68,7 +67,7 @@ struct Unfinished {
 }
 
 impl Wire {
-    /// Connects; nothing is said yet.
+    /// Connects without sending anything.
     pub(crate) fn connect(address: SocketAddr) -> io::Result<Wire> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
@@ -84,7 +83,7 @@ impl Wire {
         })
     }
 
-    /// What comes next from the socket; `None` when nothing does until the deadline.
+    /// Returns the next event, or `None` if none arrives before the deadline.
     pub(crate) fn read(&mut self, deadline: Instant) -> Option<Incoming> {
         loop {
             while let Some((frame, length)) = frame::cut(&self.buffer) {
@@ -100,7 +99,7 @@ impl Wire {
             let left = left.max(Duration::from_millis(1));
             self.stream
                 .set_read_timeout(Some(left))
-                .expect("A positive time is a valid one.");
+                .expect("The timeout is not zero.");
             let mut chunk = [0; READ_BYTES];
             match self.stream.read(&mut chunk) {
                 Ok(0) => self.gone = true,
@@ -148,7 +147,7 @@ impl Wire {
             _ => {}
         }
         let unfinished = self.unfinished.get_mut(&channel);
-        let unfinished = unfinished.expect("The broker sends content only behind its method.");
+        let unfinished = unfinished.expect("The broker sends content only after its method.");
         if frame.kind == frame::HEADER {
             let mut reader = Reader::new(&frame.payload);
             let head = (reader.short(), reader.short());
@@ -171,7 +170,7 @@ impl Wire {
         let here = unfinished.content.body.len() as u64;
         assert!(
             here <= whole,
-            "the broker announced a body of {whole} octets and sent {here}"
+            "the broker announced a body of {whole} bytes and sent {here}"
         );
         if here < whole {
             return None;

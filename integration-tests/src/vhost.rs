@@ -1,5 +1,4 @@
-//! A virtual host that one test has for itself, over HTTP and over AMQP.
-//! Knows where things of a virtual host are in the API, not what a broker should answer.
+//! A virtual host that belongs to one test, with helpers for HTTP and AMQP access.
 
 use serde_json::{Value as Json, json};
 use test_kit::wait::expect_soon;
@@ -22,8 +21,7 @@ pub struct Vhost<'a> {
 }
 
 impl Vhost<'_> {
-    /// The path of a list, such as `queues`, or of one thing in it by what follows the virtual
-    /// host there.
+    /// Returns `/api/{list}/{vhost}/{rest}`, or the path of the whole list if `rest` is empty.
     pub fn path(&self, list: &str, rest: &str) -> String {
         let slash = if rest.is_empty() { "" } else { "/" };
         format!("/api/{list}/{}{slash}{rest}", self.name)
@@ -34,7 +32,7 @@ impl Vhost<'_> {
         self.http.request(verb, &self.path(list, rest))
     }
 
-    /// What a GET must find.
+    /// Returns the body of a GET, which must succeed.
     #[track_caller]
     pub fn get(&self, list: &str, rest: &str) -> Json {
         self.http.get(&self.path(list, rest))
@@ -58,13 +56,13 @@ impl Vhost<'_> {
         self.request("DELETE", list, rest).send()
     }
 
-    /// Makes a policy that must be taken.
+    /// Sets a policy, which the broker must accept.
     #[track_caller]
     pub fn policy(&self, name: &str, pattern: &str, priority: i32, definition: &Json) {
         self.any_policy("policies", name, pattern, priority, definition);
     }
 
-    /// Makes an operator policy that must be taken.
+    /// Sets an operator policy, which the broker must accept.
     #[track_caller]
     pub fn operator_policy(&self, name: &str, pattern: &str, definition: &Json) {
         self.any_policy("operator-policies", name, pattern, 0, definition);
@@ -76,14 +74,16 @@ impl Vhost<'_> {
         self.http.put(&self.path(list, name), &policy);
     }
 
-    /// Waits until these fields of a thing are as wanted; statistics come seconds late.
+    /// Waits until an object's fields have these values. Statistics can lag by seconds.
     #[track_caller]
     pub fn expect_fields(&self, list: &str, rest: &str, wanted: &Json) {
         let wanted_fields = wanted.as_object().expect("Fields.");
         expect_soon(rest, wanted, || {
-            let came = self.get(list, rest);
+            let received = self.get(list, rest);
             let fields = wanted_fields.keys();
-            fields.map(|key| (key.clone(), came[key].clone())).collect()
+            fields
+                .map(|key| (key.clone(), received[key].clone()))
+                .collect()
         });
     }
 
@@ -134,5 +134,5 @@ impl Vhost<'_> {
     }
 }
 
-/// The password of users that a virtual host made.
+/// The password of the users that [`Vhost::user`] and [`Vhost::user_with`] create.
 pub const PASSWORD: &str = "secret";

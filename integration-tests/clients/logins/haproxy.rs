@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use integration_tests::http::Http;
-use integration_tests::{BrokerProcess, Connection, expect_soon, say};
+use integration_tests::{BrokerProcess, Connection, expect_soon, print_note};
 use serde_json::{Value, json};
 
 const HAPROXY: &str = "/usr/sbin/haproxy";
@@ -75,7 +75,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 #[ignore = "needs haproxy; run by the step logins"]
 fn clients_behind_haproxy_have_their_own_addresses() {
     if !Path::new(HAPROXY).exists() {
-        return say("SKIPPED: the PROXY protocol with HAProxy: haproxy is not installed");
+        return print_note("SKIPPED: the PROXY protocol with HAProxy: haproxy is not installed");
     }
     let temporary = tempfile::tempdir().expect("A directory can be made.");
     let directory = temporary.path();

@@ -7,8 +7,8 @@ use std::process::{Child, Command};
 use integration_tests::connection::TIMEOUT;
 use integration_tests::ports::free_addresses;
 use integration_tests::{
-    BrokerProcess, Connection, Login, QueueSpec, SettingsFile, expect_soon, own_broker, request,
-    say,
+    BrokerProcess, Connection, Login, QueueSpec, SettingsFile, expect_soon, own_broker, print_note,
+    request,
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::json;
@@ -31,7 +31,7 @@ struct Directory {
 impl Directory {
     fn start() -> Option<Directory> {
         if !Path::new(SLAPD).exists() {
-            say("SKIPPED: LDAP logins need slapd");
+            print_note("SKIPPED: LDAP logins need slapd");
             return None;
         }
         let dir = tempfile::tempdir().expect("A temporary directory can be made.");

@@ -39,7 +39,7 @@ fn get_reports_how_many_ready_messages_remain() {
             let remaining = |_| {
                 channel
                     .get(&queue)
-                    .and_then(|delivery| delivery.ready_behind)
+                    .and_then(|delivery| delivery.remaining_messages)
             };
             let remaining: Vec<_> = (0..3).map(remaining).collect();
             assert_eq!(remaining, [Some(2), Some(1), Some(0)], "{kind}");
@@ -137,6 +137,6 @@ fn the_message_count_of_get_omits_an_expired_head() {
         }
         channel.put(&queue, "last");
         channel.expect_ready(&clock, 0);
-        assert_eq!(channel.get_soon(&queue).ready_behind, Some(1));
+        assert_eq!(channel.get_soon(&queue).remaining_messages, Some(1));
     });
 }

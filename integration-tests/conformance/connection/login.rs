@@ -1,6 +1,6 @@
 //! Authentication: the SASL mechanisms, and how a failed login is reported.
 
-use integration_tests::connection::{Instead, TIMEOUT, amqplain_response};
+use integration_tests::connection::{TIMEOUT, WaitError, amqplain_response};
 use integration_tests::{Close, Connection, Login, Table, TestContext, conformance};
 
 /// The close for a failed login. It does not reveal what was wrong with the credentials.
@@ -13,7 +13,7 @@ fn refusal(mechanism: &str) -> Close {
 }
 
 /// Sends a start-ok that must fail. Returns the result: a connection.close or a closed socket.
-fn start_ok(ctx: &TestContext, login: &Login, mechanism: &str, response: &[u8]) -> Instead {
+fn start_ok(ctx: &TestContext, login: &Login, mechanism: &str, response: &[u8]) -> WaitError {
     let connection = Connection::dial(ctx.address());
     connection.start();
     connection.send(0, &login.start_ok_by(mechanism, response));
@@ -60,7 +60,7 @@ fn an_anonymous_login_succeeds() {
 fn a_wrong_password_closes_with_403_if_the_client_has_the_capability() {
     conformance(|ctx| {
         let received = start_ok(ctx, &Login::default(), "PLAIN", b"\0guest\0wrong");
-        assert_eq!(received, Instead::Closed(refusal("PLAIN")));
+        assert_eq!(received, WaitError::Closed(refusal("PLAIN")));
     });
 }
 
@@ -69,7 +69,7 @@ fn a_wrong_password_closes_with_403_if_the_client_has_the_capability() {
 fn an_unknown_user_gets_the_same_error_as_a_wrong_password() {
     conformance(|ctx| {
         let received = start_ok(ctx, &Login::default(), "PLAIN", b"\0nobody\0guest");
-        assert_eq!(received, Instead::Closed(refusal("PLAIN")));
+        assert_eq!(received, WaitError::Closed(refusal("PLAIN")));
     });
 }
 
@@ -79,7 +79,7 @@ fn a_wrong_amqplain_password_closes_with_403() {
     conformance(|ctx| {
         let response = amqplain_response("guest", "wrong");
         let received = start_ok(ctx, &Login::default(), "AMQPLAIN", &response);
-        assert_eq!(received, Instead::Closed(refusal("AMQPLAIN")));
+        assert_eq!(received, WaitError::Closed(refusal("AMQPLAIN")));
     });
 }
 
@@ -92,7 +92,7 @@ fn a_wrong_password_closes_the_socket_silently_without_the_capability() {
             ..Login::default()
         };
         let received = start_ok(ctx, &login, "PLAIN", b"\0guest\0wrong");
-        assert_eq!(received, Instead::Gone(vec![]));
+        assert_eq!(received, WaitError::Gone(vec![]));
     });
 }
 
@@ -101,7 +101,7 @@ fn a_wrong_password_closes_the_socket_silently_without_the_capability() {
 fn an_unknown_mechanism_closes_the_socket_silently() {
     conformance(|ctx| {
         let received = start_ok(ctx, &Login::default(), "GSSAPI", b"whatever");
-        assert_eq!(received, Instead::Gone(vec![]));
+        assert_eq!(received, WaitError::Gone(vec![]));
     });
 }
 
@@ -110,7 +110,7 @@ fn an_unknown_mechanism_closes_the_socket_silently() {
 fn plain_with_an_authorization_identity_closes_the_socket_silently() {
     conformance(|ctx| {
         let received = start_ok(ctx, &Login::default(), "PLAIN", b"admin\0guest\0guest");
-        assert_eq!(received, Instead::Gone(vec![]));
+        assert_eq!(received, WaitError::Gone(vec![]));
     });
 }
 
@@ -119,6 +119,6 @@ fn plain_with_an_authorization_identity_closes_the_socket_silently() {
 fn plain_with_more_fields_than_two_closes_the_socket_silently() {
     conformance(|ctx| {
         let received = start_ok(ctx, &Login::default(), "PLAIN", b"\0guest\0guest\0more");
-        assert_eq!(received, Instead::Gone(vec![]));
+        assert_eq!(received, WaitError::Gone(vec![]));
     });
 }

@@ -1,11 +1,11 @@
 //! The exchange types beyond AMQP's own four.
 
 use integration_tests::connection::TIMEOUT;
-use integration_tests::fixture::is_foreign;
+use integration_tests::fixture::is_external;
 use integration_tests::request::{exchange_bind, exchange_declare, queue_bind};
 use integration_tests::{
     Channel, Close, ExchangeSpec, Method, Properties, Publication, QueueSpec, Table, TestContext,
-    Value, conformance, say,
+    Value, conformance, print_note,
 };
 
 use super::{exchange, queue, send};
@@ -95,8 +95,8 @@ fn plugin(ctx: &TestContext, kind: &str, describe: Describe) -> Option<(Channel,
             .wait_within(channel.number(), &["exchange.declare-ok"], TIMEOUT);
     match declared {
         Ok(_) => Some((channel, exchange)),
-        Err(instead) if is_foreign() => {
-            say(&format!(
+        Err(instead) if is_external() => {
+            print_note(&format!(
                 "SKIPPED: no exchange type {kind} there ({instead})"
             ));
             None

@@ -1,13 +1,13 @@
-//! Brokers under names.
+//! Contexts: named connection settings for brokers.
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 #[test]
-fn a_context_is_used_until_another_one_is_and_a_dash_goes_back() {
+fn context_use_switches_contexts_and_a_dash_selects_the_previous_one() {
     let server = TestServer::start();
     let run = |line: &str| {
         let words = line.split(' ');
-        Ran::of(server.command().args(words).output().expect("the program"))
+        RunOutput::of(server.command().args(words).output().expect("the program"))
     };
     run(&format!(
         "context add here --url http://{} --user guest --password guest",

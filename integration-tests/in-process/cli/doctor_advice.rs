@@ -160,8 +160,8 @@ fn every_suggested_command_keeps_messages_policies_and_settings() {
 
     let before = state(&server);
     let check = |command: &str, code: i32| {
-        let ran = server.run_in_shell(command);
-        assert_eq!(ran.code, code, "{command}: {ran:?}");
+        let outcome = server.run_in_shell(command);
+        assert_eq!(outcome.code, code, "{command}: {outcome:?}");
         assert_eq!(state(&server), before, "{command}");
     };
     for command in &printed {

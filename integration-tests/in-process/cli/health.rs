@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 /// Runs the program in an environment that points its probes at `other`.
-fn run_beside(other: &TestServer, line: &str) -> Ran {
+fn run_beside(other: &TestServer, line: &str) -> RunOutput {
     let mut command = other.command();
     command.env("SLUICECTL_HEALTH_URL", format!("http://{}", other.metrics));
-    Ran::of(command.args(line.split(' ')).output().expect("the program"))
+    RunOutput::of(command.args(line.split(' ')).output().expect("the program"))
 }
 
 /// Returns a URL below which a node serves nothing.
@@ -57,6 +57,6 @@ fn a_refused_login_does_not_make_another_node_answer() {
         "--url http://{} --password wrong check_running",
         drained.api
     );
-    let ran = run_beside(&ready, &line);
-    assert_ne!(ran.code, 0, "{ran:?}");
+    let outcome = run_beside(&ready, &line);
+    assert_ne!(outcome.code, 0, "{outcome:?}");
 }

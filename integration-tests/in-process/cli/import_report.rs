@@ -26,16 +26,16 @@ fn start_server() -> TestServer {
 #[test]
 fn an_import_names_what_it_created_and_skipped() {
     let server = start_server();
-    let ran = server.run("definitions import d.json");
+    let outcome = server.run("definitions import d.json");
     for expected in [
         "skipped policy \"copies\"",
         "skipped queue \"amq.audit\"",
         "warning: queue \"jobs\"",
         "imported: 3 created, 0 changed, 0 unchanged, 2 skipped",
     ] {
-        assert!(ran.err.contains(expected), "{expected}: {ran:?}");
+        assert!(outcome.err.contains(expected), "{expected}: {outcome:?}");
     }
-    insta::assert_snapshot!(ran.ok(), @r#"
+    insta::assert_snapshot!(outcome.ok(), @r#"
     created policy "link" in vhost "/"
     created queue "jobs" in vhost "/"
     created parameter "shovel/move" in vhost "/"
@@ -70,17 +70,20 @@ fn doctor_names_the_streams_that_an_earlier_import_skipped() {
 fn setting_an_invalid_shovel_is_refused_with_the_reason() {
     let server = TestServer::start();
     for line in ["set_parameter shovel s {}", "declare parameter shovel s {}"] {
-        let ran = server.run(line);
-        assert!(ran.err.contains("Must specify"), "{ran:?}");
+        let outcome = server.run(line);
+        assert!(outcome.err.contains("Must specify"), "{outcome:?}");
     }
 }
 
 #[test]
 fn a_dry_run_names_what_would_be_skipped_and_fails_for_what_would_be_refused() {
     let server = start_server();
-    let ran = server.run("definitions import d.json --dry-run");
-    assert!(ran.err.contains("skipped queue \"amq.audit\""), "{ran:?}");
-    assert!(ran.ok().contains("+ queues / jobs"));
+    let outcome = server.run("definitions import d.json --dry-run");
+    assert!(
+        outcome.err.contains("skipped queue \"amq.audit\""),
+        "{outcome:?}"
+    );
+    assert!(outcome.ok().contains("+ queues / jobs"));
     let queue = json!({"vhost": "/", "name": "bad", "arguments": {"x-expires": 0}});
     let file = server.dir().join("bad.json");
     std::fs::write(file, json!({"queues": [queue]}).to_string()).expect("written");

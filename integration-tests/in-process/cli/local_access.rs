@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 #[test]
 fn every_verb_works_after_the_default_user_is_deleted() {
@@ -43,7 +43,7 @@ fn no_home_directory_is_needed() {
     let mut command = server.command();
     let url = format!("http://{}", server.api);
     command.env_clear().args(["--url", &url, "whoami"]);
-    Ran::of(command.output().expect("the program")).ok();
+    RunOutput::of(command.output().expect("the program")).ok();
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn loopback_requests_bypass_every_proxy() {
                 .env("SLUICECTL_URL", format!("http://{}", server.api))
                 .env("SLUICECTL_HEALTH_URL", format!("http://{}", server.metrics))
                 .args(words);
-            Ran::of(command.output().expect("the program")).ok();
+            RunOutput::of(command.output().expect("the program")).ok();
         }
     }
     proxy.set_nonblocking(true).expect("a socket");

@@ -4,14 +4,14 @@ use management_api::{KEY_FILE_NAME, OperatorKey, read_api_urls};
 use rcgen::{CertificateParams, KeyPair};
 use tls::{ClientCertificates, TlsOptions, TlsVersion};
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
-fn run(server: &TestServer, line: &str) -> Ran {
+fn run(server: &TestServer, line: &str) -> RunOutput {
     // Otherwise the request would go to the default port, which is not this test's.
     assert!(!read_api_urls(&server.dir().join(KEY_FILE_NAME)).is_empty());
     let mut command = server.command();
     command.env("SLUICEMQ__NODE__DATA_DIR", server.dir());
-    Ran::of(command.args(line.split(' ')).output().expect("the program"))
+    RunOutput::of(command.args(line.split(' ')).output().expect("the program"))
 }
 
 /// Serves HTTPS with a certificate for another name, and returns the port.

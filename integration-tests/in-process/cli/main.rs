@@ -1,4 +1,4 @@
-//! The built program against a broker in this process: one scenario per test.
+//! Runs the `sluicectl` binary against a broker in this process, with one scenario per test.
 
 mod contexts;
 mod dead_letters;

@@ -1,10 +1,10 @@
-//! Our own grammar.
+//! The native commands of `sluicectl`.
 
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 #[test]
 fn queues_are_declared_listed_and_deleted() {
@@ -48,7 +48,7 @@ fn scheduled_messages_are_listed() {
 }
 
 #[test]
-fn a_message_goes_in_and_comes_out() {
+fn a_published_message_is_shown_by_get_peek_and_consume() {
     let server = TestServer::start();
     server.run("declare queue q").ok();
     server
@@ -129,7 +129,7 @@ fn limits_on_sizes_accept_units() {
 }
 
 #[test]
-fn what_no_queue_takes_is_a_failure_with_the_next_step() {
+fn an_unroutable_publish_fails_with_the_next_step() {
     let server = TestServer::start();
     insta::assert_snapshot!(server.run("publish -k nowhere x").fails_with(65), @r"
     error: the message was not routed to any queue
@@ -139,7 +139,7 @@ fn what_no_queue_takes_is_a_failure_with_the_next_step() {
 }
 
 #[test]
-fn bindings_are_made_and_removed_by_what_they_say() {
+fn bindings_are_identified_by_source_destination_and_key() {
     let server = TestServer::start();
     server.run("declare queue q").ok();
     server.run("declare exchange x --type topic").ok();
@@ -180,7 +180,7 @@ fn an_unreachable_broker_is_distinguished_from_a_wrong_password() {
 }
 
 #[test]
-fn definitions_travel_through_a_file_and_differences_show() {
+fn definitions_are_exported_compared_and_imported() {
     let server = TestServer::start();
     server.run("declare queue q").ok();
     server.run("definitions export all.yaml").ok();
@@ -198,7 +198,7 @@ fn definitions_travel_through_a_file_and_differences_show() {
 }
 
 #[test]
-fn arguments_at_the_nesting_limit_travel_through_json_and_yaml_files() {
+fn arguments_at_the_nesting_limit_round_trip_through_json_and_yaml() {
     let server = TestServer::start();
     let lists = |levels: usize| format!("{}1{}", "[".repeat(levels), "]".repeat(levels));
     server
@@ -220,7 +220,7 @@ fn arguments_at_the_nesting_limit_travel_through_json_and_yaml_files() {
 }
 
 #[test]
-fn waiting_ends_with_an_own_code_when_the_time_is_over() {
+fn wait_exits_with_75_on_timeout() {
     let server = TestServer::start();
     server.run("wait ready").ok();
     server.run("wait queue none --timeout 0.3").fails_with(75);
@@ -261,7 +261,7 @@ fn policies_users_and_limits_are_set_and_cleared() {
 fn completions_are_written_for_four_shells() {
     let server = TestServer::start();
     for shell in ["bash", "zsh", "fish", "powershell"] {
-        let script = Ran::of(
+        let script = RunOutput::of(
             server
                 .command()
                 .args(["completions", shell])

@@ -23,14 +23,14 @@ fn an_invalid_file_is_reported_with_line_and_nearest_key_and_needs_no_broker() {
     let server = TestServer::start();
     let file = server.dir().join("p.yaml");
     fs::write(&file, FILE.replace("max-length: 7", "max-lenght: 7")).expect("written");
-    let ran = crate::support::Ran::of(
+    let outcome = crate::support::RunOutput::of(
         server
             .command()
             .args(["policy", "check", "p.yaml"])
             .output()
             .expect("the program"),
     );
-    let printed = ran.fails_with(65);
+    let printed = outcome.fails_with(65);
     assert!(printed.contains("p.yaml:7:"), "{printed}");
     assert!(printed.contains("did you mean `max-length`?"), "{printed}");
     fs::write(&file, FILE).expect("written");
@@ -101,8 +101,8 @@ fn prune_deletes_unlisted_policies_only_within_the_files_scope() {
 fn an_empty_file_prunes_nothing() {
     let server = TestServer::start();
     fs::write(server.dir().join("p.yaml"), "").expect("written");
-    let ran = server.run("policy apply p.yaml --prune");
-    let error = ran.fails_with(65);
+    let outcome = server.run("policy apply p.yaml --prune");
+    let error = outcome.fails_with(65);
     assert!(error.contains("`vhosts: {}`"), "{error}");
 }
 

@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use serde_json::{Value, json};
 use tls::{ClientCertificates, TlsOptions, TlsVersion};
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 /// Returns a server with the link `rabbitmqadmin`, and the user `app` in the virtual host `shop`.
 fn start_server() -> TestServer {
@@ -28,7 +28,7 @@ fn write(server: &TestServer, file: &str, text: &str) {
 }
 
 /// Runs the program with arguments that a shell has parsed from `line`.
-fn run(server: &TestServer, environment: &[(&str, &str)], line: &str) -> Ran {
+fn run(server: &TestServer, environment: &[(&str, &str)], line: &str) -> RunOutput {
     let mut command = Command::new("/bin/sh");
     command
         .args(["-c", line])
@@ -39,7 +39,7 @@ fn run(server: &TestServer, environment: &[(&str, &str)], line: &str) -> Ran {
         .env("SLUICECTL_URL", format!("http://{}/wrong", server.api))
         .envs(environment.iter().copied())
         .current_dir(server.dir());
-    Ran::of(command.output().expect("the program"))
+    RunOutput::of(command.output().expect("the program"))
 }
 
 /// Writes `ca.pem` and the certificates `server` and `client`, serves TLS, and returns the port.

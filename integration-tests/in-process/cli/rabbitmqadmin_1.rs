@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 fn start_server() -> TestServer {
     let server = TestServer::start();
@@ -14,14 +14,14 @@ fn start_server() -> TestServer {
     server
 }
 
-fn admin(server: &TestServer, line: &str) -> Ran {
+fn admin(server: &TestServer, line: &str) -> RunOutput {
     let mut command = Command::new(server.dir().join("rabbitmqadmin"));
     command
         .args(line.split(' '))
         .env_clear()
         .env("SLUICECTL_URL", format!("http://{}", server.api))
         .current_dir(server.dir());
-    Ran::of(command.output().expect("the program"))
+    RunOutput::of(command.output().expect("the program"))
 }
 
 fn shown(server: &TestServer, line: &str) -> Value {

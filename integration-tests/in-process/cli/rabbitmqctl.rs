@@ -1,12 +1,12 @@
-//! The verbs of the older tools: their words, columns and exit codes.
+//! Compatibility with RabbitMQ's command-line tools: messages, columns and exit codes.
 
 use broker::Signal;
 use broker_core::Refusal;
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 #[test]
-fn queues_are_listed_as_the_older_tool_lists_them() {
+fn list_queues_has_the_output_of_rabbitmqctl() {
     let server = TestServer::start();
     server.run("declare queue q").ok();
     server.run("publish -k q x").ok();
@@ -38,7 +38,7 @@ fn a_compatible_command_is_in_the_main_help_and_has_its_own() {
 }
 
 #[test]
-fn users_come_and_go_with_the_usual_words_and_codes() {
+fn user_commands_have_the_output_and_exit_codes_of_rabbitmqctl() {
     let server = TestServer::start();
     server.run("add_user bob pw").ok();
     server.run("add_user bob pw").fails_with(70);
@@ -66,7 +66,7 @@ fn users_come_and_go_with_the_usual_words_and_codes() {
 }
 
 #[test]
-fn a_protected_user_is_still_the_operators() {
+fn the_operator_can_change_and_delete_a_protected_user() {
     let server = TestServer::start();
     server.run("add_user bob pw").ok();
     server.run("set_user_tags bob protected").ok();
@@ -90,7 +90,7 @@ fn nodes_are_printed_as_json() {
 }
 
 #[test]
-fn policies_and_limits_are_kept_as_from_memory() {
+fn policies_and_limits_are_set_listed_and_cleared() {
     let server = TestServer::start();
     server
         .run_words(&[
@@ -130,7 +130,7 @@ fn policies_and_limits_are_kept_as_from_memory() {
 }
 
 #[test]
-fn checks_answer_with_their_words_and_fail_with_69() {
+fn checks_print_rabbitmqs_messages_and_fail_with_69() {
     let server = TestServer::start();
     let line = |line: &str| server.run(&format!("{line} -q")).ok();
     assert_eq!(line("ping"), "Ping succeeded\n");
@@ -165,7 +165,7 @@ fn health_needs_no_login() {
             .env("SLUICECTL_URL", format!("http://{}", server.api))
             .env("SLUICECTL_HEALTH_URL", &health)
             .env("SLUICECTL_PASSWORD", "changed since");
-        Ran::of(command.args(line.split(' ')).output().expect("the program"))
+        RunOutput::of(command.args(line.split(' ')).output().expect("the program"))
     };
     assert_eq!(run("health ready").ok(), "ready: ok\n");
     assert_eq!(run("health live").ok(), "live: ok\n");
@@ -176,7 +176,7 @@ fn health_needs_no_login() {
 }
 
 #[test]
-fn inside_of_a_container_the_first_user_operates_the_broker() {
+fn the_login_defaults_to_rabbitmq_default_user() {
     let server = TestServer::start();
     let secret = server.dir().join("secret");
     std::fs::write(&secret, "guest\n").expect("written");
@@ -187,11 +187,11 @@ fn inside_of_a_container_the_first_user_operates_the_broker() {
             .env("RABBITMQ_DEFAULT_USER", "guest")
             .env(key, value)
             .args(["whoami", "-o", "name"]);
-        Ran::of(command.output().expect("the program"))
+        RunOutput::of(command.output().expect("the program"))
     };
     let printed = run("RABBITMQ_DEFAULT_PASS_FILE", &secret.to_string_lossy());
     assert_eq!(printed.ok(), "guest\n");
-    // The password was changed, or the user is gone: who has the machine operates it all the same.
+    // The local operator key still works if the password has changed or the user was deleted.
     assert_eq!(run("RABBITMQ_DEFAULT_PASS", "wrong").ok(), "operator\n");
 }
 
@@ -206,7 +206,7 @@ fn a_missing_queue_has_the_codes_that_scripts_test_for() {
 
 #[cfg(unix)]
 #[test]
-fn under_another_tools_name_it_speaks_that_tools_language() {
+fn the_program_name_selects_the_emulated_tool() {
     let server = TestServer::start();
     let link = |name: &str| {
         let path = server.dir().join(name);
@@ -221,7 +221,7 @@ fn under_another_tools_name_it_speaks_that_tools_language() {
             .env_clear()
             .env("SLUICECTL_URL", &url)
             .env("SLUICECTL_CONFIG", server.dir().join("c.yaml"));
-        Ran::of(command.args(words).output().expect("the program"))
+        RunOutput::of(command.args(words).output().expect("the program"))
     };
     let ctl = link("rabbitmqctl");
     assert!(
@@ -243,7 +243,7 @@ fn under_another_tools_name_it_speaks_that_tools_language() {
 }
 
 #[test]
-fn limits_of_alarms_are_set_as_from_memory_until_the_next_start() {
+fn alarm_thresholds_can_be_changed_at_run_time() {
     let server = TestServer::start();
     insta::assert_snapshot!(server.run("set_vm_memory_high_watermark 0 -q").ok(), @"");
     let printed = server.run("check_alarms").fails_with(69);
@@ -280,7 +280,7 @@ fn clients_get_the_reason_when_an_operator_closes_their_connection() {
     let server = TestServer::start();
     let printed = |closing: &[&str]| {
         let mut session = server.connect(40_001);
-        // It is listed a moment after it has come.
+        // A new connection is not listed at once.
         while !server
             .run("list_connections -q name")
             .ok()
@@ -377,7 +377,7 @@ fn wait_fails_if_the_process_ends_before_the_broker_is_ready() {
             .env("SLUICECTL_CONFIG", server.dir().join("contexts.yaml"))
             .env("SLUICECTL_URL", format!("http://{}", server.api))
             .args(["wait", "--pid", &pid.to_string(), "--timeout", timeout]);
-        crate::support::Ran::of(command.output().expect("the program"))
+        crate::support::RunOutput::of(command.output().expect("the program"))
     };
     wait(std::process::id(), "30").ok();
     wait(0, "30").fails_with(64);

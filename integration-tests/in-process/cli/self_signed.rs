@@ -3,7 +3,7 @@
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use tls::{ClientCertificates, TlsOptions, TlsVersion};
 
-use crate::support::{Ran, TestServer};
+use crate::support::{RunOutput, TestServer};
 
 /// Returns the parameters of a certificate as `openssl req -x509` makes it.
 fn marked_as_ca(common_name: &str, alternative_names: &[&str]) -> CertificateParams {
@@ -28,7 +28,7 @@ fn write(server: &TestServer, name: &str, params: &CertificateParams) {
 }
 
 /// Serves HTTPS with a certificate of these parameters, and sends a request that trusts `ca`.
-fn request(server: &TestServer, params: &CertificateParams, ca: &str) -> Ran {
+fn request(server: &TestServer, params: &CertificateParams, ca: &str) -> RunOutput {
     write(server, "server", params);
     let port = server.listen_tls(&TlsOptions {
         certificate: server.dir().join("server.pem"),

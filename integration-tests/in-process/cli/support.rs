@@ -1,4 +1,4 @@
-//! A broker with its HTTP side on a free port, and the program run against it.
+//! An in-process broker with HTTP listeners on free ports, and helpers that run `sluicectl` on it.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::test_broker;
 
-/// Longest wait for what the broker tells a client.
+/// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A broker with its HTTP listeners. Dropping it stops them and removes the data.
@@ -96,7 +96,7 @@ impl TestServer {
         failed.expect("a number")
     }
 
-    /// A client's connection, from this port of its side.
+    /// Opens a client session with this peer port.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
         let session = self
             .broker
@@ -110,8 +110,8 @@ impl TestServer {
         self.runtime.block_on(signal).expect("a signal")
     }
 
-    /// The program with these words, separated by single blanks.
-    pub(crate) fn run(&self, line: &str) -> Ran {
+    /// Runs `sluicectl` with arguments that are separated by single spaces.
+    pub(crate) fn run(&self, line: &str) -> RunOutput {
         let words: Vec<&str> = line.split(' ').collect();
         self.run_words(&words)
     }
@@ -128,15 +128,15 @@ impl TestServer {
         }
     }
 
-    pub(crate) fn run_words(&self, words: &[&str]) -> Ran {
+    pub(crate) fn run_words(&self, words: &[&str]) -> RunOutput {
         let mut command = self.command();
         command.env("SLUICECTL_URL", format!("http://{}", self.api));
         command.args(words);
-        Ran::of(command.output().expect("the program"))
+        RunOutput::of(command.output().expect("the program"))
     }
 
     /// Runs a line as if it were pasted into a shell. One that does not end exits with 124.
-    pub(crate) fn run_in_shell(&self, line: &str) -> Ran {
+    pub(crate) fn run_in_shell(&self, line: &str) -> RunOutput {
         let program = integration_tests::programs::built("sluicectl");
         let programs = program.parent().expect("a directory").display();
         let mut command = self.isolated(Command::new("timeout"));
@@ -145,10 +145,10 @@ impl TestServer {
             .env("SLUICECTL_URL", format!("http://{}", self.api))
             .arg(TIMEOUT.as_secs().to_string())
             .args(["bash", "-c", line]);
-        Ran::of(command.output().expect("a shell"))
+        RunOutput::of(command.output().expect("a shell"))
     }
 
-    /// The program with nothing but a file of contexts of its own.
+    /// Returns a `sluicectl` command with an empty environment and its own contexts file.
     pub(crate) fn command(&self) -> Command {
         self.isolated(Command::new(integration_tests::programs::built(
             "sluicectl",
@@ -165,15 +165,15 @@ impl TestServer {
     }
 }
 
-/// What a run came to.
+/// The exit code and the output of one run.
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct RunOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Ran {
+impl RunOutput {
     pub(crate) fn of(output: Output) -> Self {
         Self {
             code: output.status.code().unwrap_or(-1),
@@ -182,14 +182,14 @@ impl Ran {
         }
     }
 
-    /// Its results, when all went well.
+    /// Asserts success and returns the standard output.
     #[track_caller]
     pub(crate) fn ok(self) -> String {
         assert_eq!(self.code, 0, "{self:?}");
         self.out
     }
 
-    /// What it complained of, with the exit code.
+    /// Asserts this exit code and returns the standard error.
     #[track_caller]
     pub(crate) fn fails_with(self, code: i32) -> String {
         assert_eq!(self.code, code, "{self:?}");

@@ -1,47 +1,47 @@
-//! A case: what is run, how its instructions become one figure, and when that figure is too
-//! high. Knows neither what the cases run nor how the counting is done.
+//! A benchmark case: what it runs, how its instruction count becomes one figure, and when that
+//! figure fails the check.
 
 use crate::counting::{self, Threads};
 use crate::figures::Figures;
 
-/// Twice the load may take this many times the instructions: a logarithm fits in, a square does not.
+/// The most that doubling the load may multiply the count by. O(n log n) passes; O(n²) fails.
 const DOUBLED_MAX: f64 = 2.3;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Figure {
-    /// Instructions of one unit, against the recorded ones. `units` is how many a round has.
+    /// Instructions per unit, compared with the recorded figure. A round has `units` units.
     PerUnit { units: u64, threads: Threads },
-    /// Instructions of twice the size, by those of the size.
+    /// The count at twice the size, divided by the count at the size.
     Doubled,
 }
 
 #[derive(Clone, Copy)]
 pub(crate) struct Case {
     pub(crate) name: &'static str,
-    /// Rounds, or what is doubled.
+    /// The number of rounds, or the load that is doubled.
     pub(crate) size: u64,
     pub(crate) figure: Figure,
     pub(crate) run: fn(u64),
 }
 
-/// What became of a case.
-pub(crate) struct Judged {
+/// The report line of a case, and whether it failed.
+pub(crate) struct CheckResult {
     pub(crate) text: String,
     pub(crate) failed: bool,
 }
 
 impl Case {
-    /// One that does its work within one thread.
+    /// A case that counts only the calling thread.
     pub(crate) fn new(name: &'static str, size: u64, units: u64, run: fn(u64)) -> Self {
         Self::counted(name, size, units, Threads::Caller, run)
     }
 
-    /// One whose work goes on in other threads.
+    /// A case that counts all threads.
     pub(crate) fn across_threads(name: &'static str, size: u64, units: u64, run: fn(u64)) -> Self {
         Self::counted(name, size, units, Threads::All, run)
     }
 
-    /// One that must not grow faster than its load.
+    /// A case whose cost must grow about linearly with its load.
     pub(crate) fn doubled(name: &'static str, size: u64, run: fn(u64)) -> Self {
         Self {
             name,
@@ -60,7 +60,7 @@ impl Case {
         }
     }
 
-    pub(crate) fn grows(&self) -> bool {
+    pub(crate) fn is_growth_case(&self) -> bool {
         matches!(self.figure, Figure::Doubled)
     }
 
@@ -71,7 +71,7 @@ impl Case {
             Figure::PerUnit { units, threads } => {
                 let counted = match threads {
                     Threads::Caller => instructions(self.size),
-                    // What comes before the rounds falls out of the difference.
+                    // The setup cost cancels out in the difference.
                     Threads::All => {
                         let all = |size| counting::instructions(self.name, size, threads) as f64;
                         all(2 * self.size) - all(self.size)
@@ -82,31 +82,31 @@ impl Case {
         }
     }
 
-    pub(crate) fn judge(&self, count: f64, figures: &Figures) -> Judged {
+    pub(crate) fn check(&self, count: f64, figures: &Figures) -> CheckResult {
         let name = self.name;
-        if self.grows() {
+        if self.is_growth_case() {
             let failed = count > DOUBLED_MAX;
             let text = format!("{name}: twice the load takes {count:.2} times the instructions");
-            return Judged {
+            return CheckResult {
                 text: format!("{text}{}", if failed { " FAILED" } else { "" }),
                 failed,
             };
         }
         let Some(recorded) = figures.of(name) else {
             let text = format!("{name}: {count:.1}, nothing recorded FAILED");
-            return Judged { text, failed: true };
+            return CheckResult { text, failed: true };
         };
         let percent = (count / recorded - 1.0) * 100.0;
         let failed = percent > figures.growth_max();
         let word = match percent {
             _ if failed => " FAILED",
-            // Else the next growth could hide below the old figure.
+            // An outdated, higher figure would hide the next regression.
             percent if percent < -figures.growth_max() => " (less: worth recording)",
             _ => "",
         };
         let text = format!(
             "{name}: {count:.1} instructions, recorded {recorded:.1}, {percent:+.1} %{word}"
         );
-        Judged { text, failed }
+        CheckResult { text, failed }
     }
 }

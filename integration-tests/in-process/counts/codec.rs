@@ -1,4 +1,4 @@
-//! The codec: a publish as it comes in, a delivery as it leaves, an ack.
+//! The codec: decoding publishes and acks, and encoding deliveries.
 
 use std::hint::black_box;
 

@@ -1,5 +1,4 @@
-//! Runs this program below valgrind and reads what callgrind counted. Knows nothing of cases but
-//! their names.
+//! Runs this program under valgrind and reads callgrind's instruction count.
 
 use std::process::Command;
 
@@ -12,8 +11,8 @@ pub(crate) enum Threads {
     All,
 }
 
-/// The part of a case that is counted. Callgrind finds it by its name, hence one function that is
-/// never inlined, with a caller of any shape behind one pointer.
+/// Marks the counted part of a case. Callgrind finds this function by name, so it is neither
+/// inlined nor generic.
 #[inline(never)]
 pub(crate) fn counted(work: &mut dyn FnMut()) {
     work();
@@ -25,7 +24,7 @@ pub(crate) fn is_possible() -> bool {
     version.is_ok_and(|output| output.status.success())
 }
 
-/// Plays a case in a process of its own.
+/// Runs a case in a child process and returns its instruction count.
 pub(crate) fn instructions(case: &str, size: u64, threads: Threads) -> u64 {
     let program = std::env::current_exe().expect("this program has a path");
     let mut valgrind = Command::new("valgrind");
@@ -38,7 +37,7 @@ pub(crate) fn instructions(case: &str, size: u64, threads: Threads) -> u64 {
         .args(["--run-case", case, &size.to_string()]);
     let output = valgrind.output().expect("valgrind starts");
     let shown = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{case} ends badly:\n{shown}");
+    assert!(output.status.success(), "{case} failed:\n{shown}");
     collected(&shown).unwrap_or_else(|| panic!("no count of {case}:\n{shown}"))
 }
 

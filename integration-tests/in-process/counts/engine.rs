@@ -22,7 +22,7 @@ use crate::counting::counted;
 const TURN: u64 = 64;
 const ROUNDS: u64 = 100;
 
-/// Messages that the queue of held publishers takes, and what each of them publishes.
+/// The capacity of the queue in `held_publishers`.
 const CAPACITY: u64 = 10;
 const MESSAGES_PER_PUBLISHER: u64 = 3;
 
@@ -82,9 +82,9 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-fn quorum(rounds: u64, in_rows: bool) {
+fn quorum(rounds: u64, batched: bool) {
     let mut node = Node::start();
-    node.in_rows = in_rows;
+    node.batched = batched;
     node.declare_and_consume(Kind::Quorum, false);
     node.channel.confirm_select().expect("a plain channel");
     run_rounds(rounds, || {
@@ -93,14 +93,14 @@ fn quorum(rounds: u64, in_rows: bool) {
     });
 }
 
-/// Everybody waits for one queue, and each message that is got lets in another.
+/// All publishers are blocked on one queue, and each `basic.get` admits one parked message.
 fn held_publishers(publishers: u64) {
     let mut node = Node::start();
     let capacity = ("x-capacity-messages", Value::I64(CAPACITY as i64));
     node.declare("q", Kind::Transient, vec![capacity]);
     let mut channels = node.open_channels(publishers);
     for channel in &mut channels {
-        let _within = node.runtime.enter();
+        let _guard = node.runtime.enter();
         for _ in 0..MESSAGES_PER_PUBLISHER {
             channel.publish(message("")).expect("nothing to refuse");
         }
@@ -117,14 +117,14 @@ fn held_publishers(publishers: u64) {
 
 fn connections_open(connections: u64) {
     let node = Node::start();
-    let _within = node.runtime.enter();
+    let _guard = node.runtime.enter();
     let mut open = Vec::new();
     counted(&mut || {
         open.extend((0..connections).map(|_| connect(&node.broker, node.sink.clone())))
     });
 }
 
-/// Each has a consumer of the same queue.
+/// Closes channels that each have a consumer of the same queue.
 fn channels_close(consumers: u64) {
     let mut node = Node::start();
     node.declare("q", Kind::Transient, Vec::new());
@@ -139,7 +139,7 @@ fn channels_close(consumers: u64) {
     });
 }
 
-/// Each of them delivers once.
+/// One channel consumes from many queues, and receives one message from each.
 fn many_queues(queues: u64) {
     let mut node = Node::start();
     let names = Vec::from_iter((0..queues).map(|number| number.to_string()));
@@ -150,7 +150,7 @@ fn many_queues(queues: u64) {
         for name in &names {
             node.runtime
                 .block_on(consume(&mut node.channel, name, true));
-            let _within = node.runtime.enter();
+            let _guard = node.runtime.enter();
             let publish = Publish {
                 routing_key: name.as_bytes(),
                 ..message("")
@@ -198,33 +198,33 @@ enum Kind {
     Quorum,
 }
 
-/// What has left: how many deliveries, and up to where publishes are confirmed.
+/// The latest delivery tag and the highest confirm that the broker has sent.
 #[derive(Default)]
-struct Left {
+struct Sent {
     delivered: u64,
     confirmed: u64,
 }
 
 #[derive(Default)]
 struct Sink {
-    left: Mutex<Left>,
+    sent: Mutex<Sent>,
     more: Condvar,
 }
 
 impl Outbox for Sink {
     fn push(&self, _channel: u16, out: &[Outgoing<'_>]) -> usize {
-        let mut left = self.left.lock();
+        let mut sent = self.sent.lock();
         for outgoing in out {
             match outgoing {
-                Outgoing::Deliver { delivery_tag, .. } => left.delivered = *delivery_tag,
+                Outgoing::Deliver { delivery_tag, .. } => sent.delivered = *delivery_tag,
                 // Several queues may confirm out of order.
                 Outgoing::Ack { delivery_tag, .. } => {
-                    left.confirmed = left.confirmed.max(*delivery_tag);
+                    sent.confirmed = sent.confirmed.max(*delivery_tag);
                 }
-                other => panic!("nothing else leaves: {other:?}"),
+                other => panic!("unexpected output: {other:?}"),
             }
         }
-        drop(left);
+        drop(sent);
         self.more.notify_all();
         0
     }
@@ -233,8 +233,8 @@ impl Outbox for Sink {
 struct Node {
     sink: Arc<Sink>,
     channel: Channel,
-    /// Whether the publishes of a turn come as one row.
-    in_rows: bool,
+    /// Whether the publishes of a turn are passed to a single `publish_run` call.
+    batched: bool,
     published: u64,
     acked: u64,
     session: Session,
@@ -257,7 +257,7 @@ impl Node {
         Self {
             sink,
             channel,
-            in_rows: false,
+            batched: false,
             published: 0,
             acked: 0,
             session,
@@ -299,15 +299,15 @@ impl Node {
 
     /// One turn of publishes, until all of them were delivered and confirmed.
     fn publish(&mut self, exchange: &str, confirmed: bool) {
-        let _within = self.runtime.enter();
+        let _guard = self.runtime.enter();
         let publish = message(exchange);
         let content = Content {
             properties: Properties::trusted(publish.properties),
             body: publish.body,
         };
-        let row = if self.in_rows { TURN } else { 1 };
-        for _ in 0..TURN / row {
-            let mut more = (1..row).map(|_| content);
+        let batch_size = if self.batched { TURN } else { 1 };
+        for _ in 0..TURN / batch_size {
+            let mut more = (1..batch_size).map(|_| content);
             let taken = self.channel.publish_run(publish, || more.next());
             taken.expect("nothing to refuse");
         }
@@ -318,21 +318,21 @@ impl Node {
         }
     }
 
-    /// Takes a message out; answers whether there was one.
+    /// Gets a message and returns whether there was one.
     fn get(&mut self) -> bool {
         let got = self.channel.get(QueueName::new("q"), true);
         self.runtime.block_on(got).expect("a queue").is_some()
     }
 
     fn wait(&self, confirmed: bool) {
-        let mut left = self.sink.left.lock();
-        while left.delivered < self.published || (confirmed && left.confirmed < self.published) {
-            self.sink.more.wait(&mut left);
+        let mut sent = self.sink.sent.lock();
+        while sent.delivered < self.published || (confirmed && sent.confirmed < self.published) {
+            self.sink.more.wait(&mut sent);
         }
     }
 
     fn ack_each(&mut self) {
-        let _within = self.runtime.enter();
+        let _guard = self.runtime.enter();
         for tag in self.acked + 1..=self.published {
             self.channel.ack(tag, false).expect("a known tag");
         }
@@ -341,7 +341,7 @@ impl Node {
     }
 
     fn ack_all(&mut self) {
-        let _within = self.runtime.enter();
+        let _guard = self.runtime.enter();
         self.channel.ack(self.published, true).expect("a known tag");
         self.acked = self.published;
         self.channel.end_turn();

@@ -1,4 +1,4 @@
-//! The recorded figures, and how far a count may be above them. Must not know what they are of.
+//! The recorded instruction counts, and by how much a new count may exceed them.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 /// Growth that fails, in percent.
 const GROWTH_MAX: f64 = 10.0;
-/// With another compiler than the recorded one's. It moves most figures by a few percent and some
-/// by more; an allocation more or a walk over a table shows all the same. Not to judge at all would
-/// let the check fall asleep with the first update of the toolchain.
-const GROWTH_MAX_ELSEWHERE: f64 = 30.0;
+/// The limit with another compiler or processor. A new compiler moves most counts by a few percent
+/// and some by more, but an extra allocation or table scan still shows. Skipping the check instead
+/// would silently disable it at the first toolchain update.
+const GROWTH_MAX_OTHER_TOOLCHAIN: f64 = 30.0;
 
 pub(crate) const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts/figures.yaml");
 pub(crate) const RECORDING: &str = "cargo test --workspace --test counts -- --record";
@@ -55,19 +55,19 @@ impl Figures {
     }
 
     pub(crate) fn growth_max(&self) -> f64 {
-        if self.is_of_here() {
+        if self.is_same_toolchain() {
             GROWTH_MAX
         } else {
-            GROWTH_MAX_ELSEWHERE
+            GROWTH_MAX_OTHER_TOOLCHAIN
         }
     }
 
-    /// What to tell whoever reads the verdicts.
+    /// Returns a warning if the counts were recorded with another compiler or processor.
     pub(crate) fn warning(&self) -> Option<String> {
-        (!self.is_of_here()).then(|| {
+        (!self.is_same_toolchain()).then(|| {
             format!(
                 "WARNING: recorded with {} on {}, counted with {} on {}: growth fails above \
-                 {GROWTH_MAX_ELSEWHERE} % instead of {GROWTH_MAX} %; record anew: {RECORDING}",
+                 {GROWTH_MAX_OTHER_TOOLCHAIN} % instead of {GROWTH_MAX} %; record anew: {RECORDING}",
                 self.rustc,
                 self.processor,
                 rustc(),
@@ -76,7 +76,7 @@ impl Figures {
         })
     }
 
-    fn is_of_here(&self) -> bool {
+    fn is_same_toolchain(&self) -> bool {
         self.rustc == rustc() && self.processor == std::env::consts::ARCH
     }
 }

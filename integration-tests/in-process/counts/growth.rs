@@ -9,10 +9,10 @@ use broker_core::{ConsumerTag, Timestamp};
 
 use crate::case::Case;
 use crate::counting::counted;
-use crate::queue::Line;
+use crate::queue::QueueHarness;
 
-/// How often everything is returned in a storm.
-const RETURNS: usize = 3;
+/// How often `requeue_storm` requeues every message.
+const REQUEUES: usize = 3;
 const MESSAGES_PER_CONSUMER: u64 = 10;
 const LEVELS: u64 = 10;
 
@@ -35,14 +35,14 @@ pub(crate) fn cases() -> Vec<Case> {
             "growth: consumers of one channel come and go",
             2_000,
             |consumers| {
-                come_and_go(consumers, false);
+                add_and_remove_consumers(consumers, false);
             },
         ),
         Case::doubled(
             "growth: single active consumers come and go",
             2_000,
             |consumers| {
-                come_and_go(consumers, true);
+                add_and_remove_consumers(consumers, true);
             },
         ),
     ]
@@ -55,58 +55,61 @@ fn settings(kind: QueueKind) -> QueueSettings {
     }
 }
 
-/// Each message comes back by a nack of its own, the last first, which is the worst order: all
-/// that came back is then behind it.
+/// Nacks each message separately, newest first. This is the worst order, because each one belongs
+/// before all that were already requeued.
 fn requeue_storm(messages: u64, kind: QueueKind) {
-    let mut line = Line::new(kind, &settings(kind));
-    line.add_consumer(1, u16::MAX, false);
-    line.enqueue(messages, |_| None);
-    line.dispatch();
+    let mut harness = QueueHarness::new(kind, &settings(kind));
+    harness.add_consumer(1, u16::MAX, false);
+    harness.enqueue(messages, |_| None);
+    harness.dispatch();
     counted(&mut || {
-        for _ in 0..RETURNS {
-            for (holder, entry) in std::mem::take(&mut line.held).into_iter().rev() {
-                line.settle(holder, &[entry], Settlement::Requeue(ReturnCause::Nack));
+        for _ in 0..REQUEUES {
+            for (holder, entry) in std::mem::take(&mut harness.held).into_iter().rev() {
+                harness.settle(holder, &[entry], Settlement::Requeue(ReturnCause::Nack));
             }
-            line.dispatch();
+            harness.dispatch();
         }
     });
-    assert_eq!(line.held.len() as u64, messages);
+    assert_eq!(harness.held.len() as u64, messages);
 }
 
-/// A whole life at levels in turn; acks come one by one.
+/// Enqueues messages with rotating priorities, delivers them and acks them one by one.
 fn priorities(messages: u64, kind: QueueKind) {
     let settings = QueueSettings {
         max_priority: Some(LEVELS as u8),
         ..settings(kind)
     };
-    let mut line = Line::new(kind, &settings);
-    line.add_consumer(1, u16::MAX, false);
+    let mut harness = QueueHarness::new(kind, &settings);
+    harness.add_consumer(1, u16::MAX, false);
     counted(&mut || {
-        line.enqueue(messages, |place| Some((place % LEVELS) as u8));
-        line.dispatch();
-        ack_one_by_one(&mut line);
+        harness.enqueue(messages, |place| Some((place % LEVELS) as u8));
+        harness.dispatch();
+        ack_one_by_one(&mut harness);
     });
-    assert_eq!(line.queue.counts().ready + line.queue.counts().unacked, 0);
+    assert_eq!(
+        harness.queue.counts().ready + harness.queue.counts().unacked,
+        0
+    );
 }
 
-/// Nobody ever has room for a second message, and there is always one that waits.
+/// Every consumer has a prefetch of 1, and the queue has a backlog.
 fn many_consumers(consumers: u64) {
-    let mut line = Line::new(QueueKind::Quorum, &settings(QueueKind::Quorum));
+    let mut harness = QueueHarness::new(QueueKind::Quorum, &settings(QueueKind::Quorum));
     for number in 1..=consumers {
-        line.add_consumer(number, 1, false);
+        harness.add_consumer(number, 1, false);
     }
     counted(&mut || {
-        line.enqueue(consumers * MESSAGES_PER_CONSUMER, |_| None);
-        line.dispatch();
-        while !line.held.is_empty() {
-            ack_one_by_one(&mut line);
+        harness.enqueue(consumers * MESSAGES_PER_CONSUMER, |_| None);
+        harness.dispatch();
+        while !harness.held.is_empty() {
+            ack_one_by_one(&mut harness);
         }
     });
-    assert_eq!(line.queue.counts().ready, 0);
+    assert_eq!(harness.queue.counts().ready, 0);
 }
 
 /// The older half is cancelled, the rest ends with its channel.
-fn come_and_go(consumers: u64, single_active_consumer: bool) {
+fn add_and_remove_consumers(consumers: u64, single_active_consumer: bool) {
     let settings = QueueSettings {
         single_active_consumer,
         ..settings(QueueKind::Quorum)
@@ -128,11 +131,11 @@ fn come_and_go(consumers: u64, single_active_consumer: bool) {
     assert_eq!(queue.counts().consumers, 0);
 }
 
-/// Acks what is held at the moment; each ack is a call of its own, with a dispatch behind it.
-fn ack_one_by_one(line: &mut Line) {
-    let held: Vec<(ChannelId, EntryId)> = std::mem::take(&mut line.held);
+/// Acks each unacked message separately, and dispatches after each ack.
+fn ack_one_by_one(harness: &mut QueueHarness) {
+    let held: Vec<(ChannelId, EntryId)> = std::mem::take(&mut harness.held);
     for (holder, entry) in held {
-        line.settle(holder, &[entry], Settlement::Ack);
-        line.dispatch();
+        harness.settle(holder, &[entry], Settlement::Ack);
+        harness.dispatch();
     }
 }

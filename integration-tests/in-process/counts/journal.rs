@@ -1,5 +1,5 @@
-//! The journal: records appended in batches of 64 and synced, in all its threads. The system's part
-//! is not counted.
+//! The journal: records are appended in batches of 64 and synced. All threads are counted, but the
+//! kernel's work is not.
 
 use std::sync::Arc;
 

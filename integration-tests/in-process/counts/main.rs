@@ -1,14 +1,14 @@
-//! What the hot functions cost, in instructions: counted by callgrind, so that a busy machine
-//! changes nothing, and held against the figures recorded in `figures.yaml`.
+//! Instruction counts of hot paths, compared with those recorded in `figures.yaml`. Callgrind
+//! counts them, so the results do not depend on the machine's load.
 //!
 //! ```sh
-//! cargo test --workspace --test counts                  # judges
-//! cargo test --workspace --test counts -- NAME          # the cases whose name has this in it
-//! cargo test --workspace --test counts -- --record      # writes new figures, when growth is meant
+//! cargo test --workspace --test counts                  # checks all cases
+//! cargo test --workspace --test counts -- NAME          # checks cases whose name contains NAME
+//! cargo test --workspace --test counts -- --record      # records an intended change
 //! ```
 //!
-//! The one suite here that is linked with the broker's crates. A case runs in a process of its own
-//! below valgrind (`--run CASE SIZE`), which is this same program. Knows no broker process.
+//! This program links the broker's crates and starts no broker process. For each case, it runs
+//! itself under valgrind with `--run-case CASE SIZE`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod case;
@@ -49,8 +49,11 @@ fn main() -> ExitCode {
 }
 
 fn record() -> ExitCode {
-    let judged: Vec<Case> = cases().into_iter().filter(|case| !case.grows()).collect();
-    let counts = runner::count_all(&judged, |case, count| (case.name.to_owned(), count));
+    let checked: Vec<Case> = cases()
+        .into_iter()
+        .filter(|case| !case.is_growth_case())
+        .collect();
+    let counts = runner::count_all(&checked, |case, count| (case.name.to_owned(), count));
     Figures::now(counts.into_iter().collect()).write();
     println!("written: {}", figures::PATH);
     ExitCode::SUCCESS

@@ -1,5 +1,5 @@
-//! The queue machine: the life of a message in a queue that is empty and in a deep one, with and
-//! without acks; what a channel knows of deliveries and confirms.
+//! The queue state machine, and a channel's tracking of deliveries and confirms. In the case names,
+//! "a life" is one message's enqueue, delivery and ack, in an empty or a deep queue.
 
 use std::hint::black_box;
 
@@ -23,17 +23,17 @@ const MULTIPLE: u64 = 1_000;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new("queue: a life, classic", ROUNDS, BATCH, |rounds| {
-            lives(rounds, QueueKind::Classic, 0, false);
+            message_lifecycles(rounds, QueueKind::Classic, 0, false);
         }),
         Case::new("queue: a life, quorum", ROUNDS, BATCH, |rounds| {
-            lives(rounds, QueueKind::Quorum, 0, false);
+            message_lifecycles(rounds, QueueKind::Quorum, 0, false);
         }),
         Case::new(
             "queue: a life, quorum, 100,000 deep",
             ROUNDS,
             BATCH,
             |rounds| {
-                lives(rounds, QueueKind::Quorum, DEEP, false);
+                message_lifecycles(rounds, QueueKind::Quorum, DEEP, false);
             },
         ),
         Case::new(
@@ -41,7 +41,7 @@ pub(crate) fn cases() -> Vec<Case> {
             ROUNDS,
             BATCH,
             |rounds| {
-                lives(rounds, QueueKind::Classic, 0, true);
+                message_lifecycles(rounds, QueueKind::Classic, 0, true);
             },
         ),
         Case::new("queue: settle 1,000 at once", 10, MULTIPLE, settle_multiple),
@@ -51,8 +51,8 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-/// A queue with whoever drives it. Content is a number, which shows the machine alone.
-pub(crate) struct Line {
+/// Drives a queue. The message content is a number, so that only the state machine is measured.
+pub(crate) struct QueueHarness {
     pub(crate) queue: QueueMachine<u64>,
     pub(crate) held: Vec<(ChannelId, EntryId)>,
     out: Effects<u64>,
@@ -60,7 +60,7 @@ pub(crate) struct Line {
     now: Timestamp,
 }
 
-impl Line {
+impl QueueHarness {
     pub(crate) fn new(kind: QueueKind, settings: &QueueSettings) -> Self {
         let now = Timestamp(1);
         Self {
@@ -92,7 +92,7 @@ impl Line {
         self.next_id += 1;
     }
 
-    /// Hands out what there is room for, in the slices of a driver, and notes who holds what.
+    /// Delivers in batches, as the broker does, until no more is possible. Records what is unacked.
     pub(crate) fn dispatch(&mut self) {
         loop {
             let mut budget = DispatchBudget {
@@ -130,15 +130,15 @@ impl Line {
     }
 }
 
-fn lives(rounds: u64, kind: QueueKind, depth: u64, no_ack: bool) {
+fn message_lifecycles(rounds: u64, kind: QueueKind, depth: u64, no_ack: bool) {
     let settings = QueueSettings::of_kind(kind, &QuorumDefaults::default());
-    let mut line = Line::new(kind, &settings);
-    line.enqueue(depth, |_| None);
-    line.add_consumer(1, BATCH as u16, no_ack);
+    let mut harness = QueueHarness::new(kind, &settings);
+    harness.enqueue(depth, |_| None);
+    harness.add_consumer(1, BATCH as u16, no_ack);
     let mut round = || {
-        line.enqueue(BATCH, |_| None);
-        line.dispatch();
-        line.settle_held();
+        harness.enqueue(BATCH, |_| None);
+        harness.dispatch();
+        harness.settle_held();
     };
     round();
     counted(&mut || (0..rounds).for_each(|_| round()));
@@ -146,12 +146,12 @@ fn lives(rounds: u64, kind: QueueKind, depth: u64, no_ack: bool) {
 
 fn settle_multiple(rounds: u64) {
     let settings = QueueSettings::of_kind(QueueKind::Quorum, &QuorumDefaults::default());
-    let mut line = Line::new(QueueKind::Quorum, &settings);
-    line.add_consumer(1, MULTIPLE as u16, false);
+    let mut harness = QueueHarness::new(QueueKind::Quorum, &settings);
+    harness.add_consumer(1, MULTIPLE as u16, false);
     for _ in 0..rounds {
-        line.enqueue(MULTIPLE, |_| None);
-        line.dispatch();
-        counted(&mut || line.settle_held());
+        harness.enqueue(MULTIPLE, |_| None);
+        harness.dispatch();
+        counted(&mut || harness.settle_held());
     }
 }
 

@@ -1,10 +1,10 @@
-//! The command line of an instruction count program: judges its cases, or runs one under valgrind.
+//! The command line of an instruction count program: checks its cases, or runs one under valgrind.
 
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::case::{Case, Judged};
+use crate::case::{Case, CheckResult};
 use crate::counting;
 use crate::figures::{self, Figures};
 
@@ -13,10 +13,10 @@ pub(crate) fn run(cases: &[Case]) -> ExitCode {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words[..] {
         ["--run-case", name, size] => run_case(cases, name, size),
-        // What test runners ask: there is nothing here that they could run one by one.
+        // Test runners pass `--list`, but they cannot run these cases individually.
         _ if words.contains(&"--list") => ExitCode::SUCCESS,
-        [] => judge(cases, ""),
-        [part] if !part.starts_with('-') => judge(cases, part),
+        [] => check(cases, ""),
+        [part] if !part.starts_with('-') => check(cases, part),
         _ => {
             eprintln!("give part of a case's name, or no argument to run every case");
             ExitCode::from(2)
@@ -33,7 +33,7 @@ fn run_case(cases: &[Case], name: &str, size: &str) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn judge(cases: &[Case], part: &str) -> ExitCode {
+fn check(cases: &[Case], part: &str) -> ExitCode {
     if !counting::is_possible() {
         println!("SKIPPED: instruction counts, which need valgrind");
         return ExitCode::SUCCESS;
@@ -44,20 +44,20 @@ fn judge(cases: &[Case], part: &str) -> ExitCode {
     }
     let mut chosen = cases.to_vec();
     chosen.retain(|case| case.name.contains(part));
-    let judged = count_all(&chosen, |case, count| case.judge(count, &figures));
-    let failures: Vec<&Judged> = judged.iter().filter(|judged| judged.failed).collect();
-    for judged in &judged {
-        println!("{}", judged.text);
+    let checked = count_all(&chosen, |case, count| case.check(count, &figures));
+    let failures: Vec<&CheckResult> = checked.iter().filter(|checked| checked.failed).collect();
+    for checked in &checked {
+        println!("{}", checked.text);
     }
     if !failures.is_empty() {
         println!("\nfailures:");
         for failure in &failures {
             println!("{}", failure.text);
         }
-        println!("if the growth is meant: {}", figures::RECORDING);
+        println!("if the growth is intended: {}", figures::RECORDING);
     }
     let outcome = if failures.is_empty() { "ok" } else { "FAILED" };
-    let passed = judged.len() - failures.len();
+    let passed = checked.len() - failures.len();
     println!(
         "\ntest result: {outcome}. {passed} passed; {} failed",
         failures.len()
@@ -65,7 +65,7 @@ fn judge(cases: &[Case], part: &str) -> ExitCode {
     ExitCode::from(u8::from(!failures.is_empty()))
 }
 
-/// Counts the cases, as many at a time as there are cores, and answers in their order.
+/// Counts the cases, one per core at a time, and returns the results in the order of `cases`.
 pub(crate) fn count_all<T: Send>(cases: &[Case], found: impl Fn(&Case, f64) -> T + Sync) -> Vec<T> {
     let next = AtomicUsize::new(0);
     let results = Mutex::new(Vec::new());

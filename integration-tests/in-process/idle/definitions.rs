@@ -1,5 +1,5 @@
-//! What the definitions of queues take in the metadata, found by declaring them to metadata in this process. Counts the
-//! bytes that are asked for: what the allocator adds is put down to the queues.
+//! Measures the memory that queue definitions take in the metadata. It counts requested bytes, so
+//! the allocator's overhead is attributed to the queues.
 
 use amqp::{Table, Value};
 use broker_core::metadata::{
@@ -7,7 +7,7 @@ use broker_core::metadata::{
 };
 use broker_core::{QueueName, VhostName};
 
-/// Of durable queues of this type and with these names.
+/// Returns the metadata bytes of durable queues with this type and these names.
 pub(crate) fn bytes(kind: &str, names: impl Iterator<Item = String>) -> u64 {
     let mut metadata = Metadata::new(ClusterDefaults::default());
     let mut apply = |change| {

@@ -1,8 +1,8 @@
-//! What a broker costs that has nothing to do: memory of an idle connection and of an idle queue, and
-//! the time of a start with all those queues. Prints figures and asserts nothing.
+//! Measures an idle broker: the memory per connection and per queue, and the start time with that
+//! many queues. Prints the results and asserts nothing.
 //!
 //! ```text
-//! cargo bench -p sluicemq-integration-tests --bench idle -- [COUNT]
+//! cargo bench -p sluicemq-in-process-tests --bench idle -- [COUNT]
 //! ```
 
 mod definitions;
@@ -14,19 +14,19 @@ use integration_tests::request::queue_declare;
 use integration_tests::{BrokerProcess, Connection, QueueSpec};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-const COUNT_USUALLY: u64 = 10_000;
-/// Time for the broker to give back what it needed to open or declare.
-const SETTLES_WITHIN: Duration = Duration::from_secs(35);
+const DEFAULT_COUNT: u64 = 10_000;
+/// Time for the broker to free the temporary memory of opening or declaring.
+const SETTLE_TIME: Duration = Duration::from_secs(35);
 /// Time for the broker to take samples for its statistics.
-const SAMPLES_WITHIN: Duration = Duration::from_secs(6);
-/// Declares that wait for their answers at once.
+const SAMPLING_TIME: Duration = Duration::from_secs(6);
+/// The most declarations in flight.
 const WINDOW: u64 = 500;
 
 fn main() {
     let count = std::env::args()
         .skip(1)
         .find_map(|word| word.parse().ok())
-        .unwrap_or(COUNT_USUALLY);
+        .unwrap_or(DEFAULT_COUNT);
     allow_files(count + 100);
     connections(count);
     for (kind, spec) in [
@@ -64,7 +64,7 @@ fn connections(count: u64) {
         })
         .collect();
     let took = begun.elapsed();
-    sleep(SETTLES_WITHIN);
+    sleep(SETTLE_TIME);
     println!(
         "{count} connections with a channel each: {:.1} KiB each, opened in {:.1} s",
         each_kib(broker.rss_bytes(), empty, count),
@@ -79,7 +79,7 @@ fn queues(count: u64, kind: &str, spec: fn(&str) -> QueueSpec) {
     let channel = connection.channel(1);
     // What a broker needs to declare any queue is not counted.
     channel.declare(&spec("first"));
-    sleep(SAMPLES_WITHIN);
+    sleep(SAMPLING_TIME);
     let empty = broker.rss_bytes();
     let begun = Instant::now();
     for queue in 0..count {
@@ -92,13 +92,13 @@ fn queues(count: u64, kind: &str, spec: fn(&str) -> QueueSpec) {
         channel.wait_for(&["queue.declare-ok"]);
     }
     let declared = begun.elapsed();
-    sleep(SAMPLES_WITHIN);
+    sleep(SAMPLING_TIME);
     let grown = broker.rss_bytes();
     broker.terminate();
     let begun = Instant::now();
     broker.restart();
     let started = begun.elapsed();
-    sleep(SAMPLES_WITHIN);
+    sleep(SAMPLING_TIME);
     println!(
         "{count} {kind} queues: declared in {:.1} s, {:.2} KiB each, {:.2} KiB after a restart, which took {:.2} s; \
          {:.2} KiB of that are metadata",

@@ -1,5 +1,5 @@
 //! The frame envelope: type, channel, size, payload, end octet.
-//! Builds right frames and, for the tests of bad input, wrong ones.
+//! Builds valid frames and, for tests of bad input, malformed ones.
 
 /// Frame type of a method.
 pub const METHOD: u8 = 1;
@@ -16,7 +16,7 @@ pub const HEAD_BYTES: usize = 7;
 /// Octets of a frame around its payload.
 pub const ENVELOPE_BYTES: usize = HEAD_BYTES + 1;
 
-/// A frame as it came.
+/// A received frame.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Frame {
     /// Frame type.
@@ -33,7 +33,7 @@ pub fn frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
     frame_with(kind, channel, size, payload, END)
 }
 
-/// A frame whose announced size and end octet are the caller's, right or wrong.
+/// Builds a frame with any declared size and end octet, valid or not.
 pub fn frame_with(kind: u8, channel: u16, size: u32, payload: &[u8], end: u8) -> Vec<u8> {
     let mut out = Vec::with_capacity(payload.len() + ENVELOPE_BYTES);
     out.push(kind);
@@ -44,7 +44,7 @@ pub fn frame_with(kind: u8, channel: u16, size: u32, payload: &[u8], end: u8) ->
     out
 }
 
-/// Cuts the first whole frame off `buffer`: the frame and its length on the wire.
+/// Parses the first complete frame of `buffer`, and returns it with its length on the wire.
 ///
 /// # Panics
 /// When the end octet is wrong: a broker that sends such a frame fails every test.

@@ -1,5 +1,4 @@
 //! Methods of AMQP 0-9-1 with RabbitMQ's extensions, driven by one table of names and fields.
-//! Knows how arguments are laid out, not what they mean.
 
 use super::reader::{Malformed, Reader};
 use super::value::{Table, put_long_string, put_short_string};
@@ -120,7 +119,7 @@ impl Method {
     /// A method by name; the arguments must fit its fields.
     ///
     /// # Panics
-    /// When there is no such method or the arguments are others than it has.
+    /// If there is no such method, or the arguments do not match its fields.
     pub fn new(name: &str, arguments: Vec<Argument>) -> Method {
         let known = METHODS.iter().find(|(known, ..)| *known == name);
         let (name, _, _, fields) = known.expect("A test names methods that exist.");
@@ -216,7 +215,7 @@ impl Method {
                 String::from_utf8_lossy(octets).into_owned()
             }
             other => panic!(
-                "argument {index} of {}: expected a string, came {other:?}",
+                "argument {index} of {}: expected a string, got {other:?}",
                 self.name
             ),
         }
@@ -234,7 +233,7 @@ impl Method {
             Argument::Long(n) => u64::from(*n),
             Argument::LongLong(n) => *n,
             other => panic!(
-                "argument {index} of {}: expected a number, came {other:?}",
+                "argument {index} of {}: expected a number, got {other:?}",
                 self.name
             ),
         }
@@ -249,7 +248,7 @@ impl Method {
         match &self.arguments[index] {
             Argument::Bit(bit) => *bit,
             other => panic!(
-                "argument {index} of {}: expected a bit, came {other:?}",
+                "argument {index} of {}: expected a bit, got {other:?}",
                 self.name
             ),
         }
@@ -264,14 +263,14 @@ impl Method {
         match &self.arguments[index] {
             Argument::Table(table) => table,
             other => panic!(
-                "argument {index} of {}: expected a table, came {other:?}",
+                "argument {index} of {}: expected a table, got {other:?}",
                 self.name
             ),
         }
     }
 }
 
-/// Bits waiting for their octet.
+/// Packs consecutive bit arguments into an octet.
 #[derive(Default)]
 struct Bits {
     octet: u8,
@@ -337,7 +336,7 @@ impl From<u64> for Argument {
     }
 }
 
-/// Text is a short string; long strings are spelled out.
+/// Converts to a short string. Use [`Argument::LongString`] for a long one.
 impl From<&str> for Argument {
     fn from(text: &str) -> Argument {
         Argument::ShortString(text.as_bytes().to_vec())
@@ -378,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn bits_share_octets_from_the_lowest_on() {
+    fn bits_are_packed_least_significant_first() {
         let bits = vec![5u64.into(), true.into(), false.into()];
         let nack = Method::new("basic.nack", bits).encode();
         assert_eq!(nack, [0, 60, 0, 120, 0, 0, 0, 0, 0, 0, 0, 5, 1]);
@@ -394,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn octets_behind_the_arguments_are_noticed() {
+    fn trailing_octets_are_rejected() {
         let mut octets = Method::new("tx.select", vec![]).encode();
         octets.push(0);
         assert!(Method::decode(&octets).is_err());

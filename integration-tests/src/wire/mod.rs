@@ -1,5 +1,4 @@
-//! AMQP 0-9-1 on the wire, as the tests need it: exact, free to send nonsense, and independent of
-//! the broker's own codec.
+//! The tests' AMQP 0-9-1 codec. It is independent of the broker's, and can encode invalid input.
 
 pub mod frame;
 pub mod method;

@@ -1,5 +1,4 @@
 //! The fourteen basic properties, in the order of their flags.
-//! Knows nothing of what a broker does with them.
 
 use super::reader::{Malformed, Reader};
 use super::value::{Table, Value, put_short_string};

@@ -1,5 +1,4 @@
-//! Reads primitive values out of octets that came from a broker.
-//! Knows lengths and byte order only.
+//! Reads primitive AMQP values from received octets.
 
 use std::fmt;
 

@@ -1,6 +1,5 @@
-//! Field tables and their values as they stand on the wire.
-//! Knows the octets of AMQP 0-9-1 and nothing of connections; it shares no code with the broker's
-//! own codec, so that one mistake cannot hide in both.
+//! The wire format of field tables and their values. It shares no code with the broker's codec, so
+//! that the same bug cannot be in both.
 
 use super::reader::{Malformed, Reader};
 

@@ -74,7 +74,7 @@ fn start() -> Node {
 
 /// Publishes one turn, and waits for its deliveries and its last confirm.
 fn publish(node: &mut Node, turn: &[Message], body: &[u8]) {
-    let _within = node.runtime.enter();
+    let _guard = node.runtime.enter();
     for next in turn {
         let publish = Publish {
             routing_key: next.routing_key.as_bytes(),
