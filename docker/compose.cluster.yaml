@@ -3,7 +3,7 @@
 #   SLUICEMQ_SECRET=$(openssl rand -hex 24) docker compose -f docker/compose.cluster.yaml up
 #
 # The nodes publish AMQP on ports 5672, 5673 and 5674 and HTTP on 15672, 15673 and 15674.
-# `--profile monitoring` adds Prometheus (9090) and Grafana (3000). docs/containers.md lists the
+# `--profile monitoring` adds Prometheus (9090) and Grafana (3000). docs/getting-started/containers.md lists the
 # variables.
 x-node: &node
   image: ${SLUICEMQ_IMAGE:-sluicemq}

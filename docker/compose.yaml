@@ -2,7 +2,7 @@
 #
 #   docker compose -f docker/compose.yaml up
 #
-# The first run builds the image. docs/containers.md lists the variables.
+# The first run builds the image. docs/getting-started/containers.md lists the variables.
 services:
   broker:
     image: ${SLUICEMQ_IMAGE:-sluicemq}

@@ -1,4 +1,4 @@
-//! A rolling upgrade from the previous release under load, by the steps of `docs/upgrading.md`.
+//! A rolling upgrade from the previous release under load, by the steps of `docs/reference/upgrading.md`.
 //! `integration-tests/upgrade/run` builds that release and runs the test.
 
 mod snapshots;

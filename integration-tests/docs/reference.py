@@ -6,13 +6,13 @@ from itertools import groupby
 from pages import ROOT
 
 SOURCE = ROOT / "config/broker.yaml"
-PAGE = ROOT / "docs/configuration-reference.md"
+PAGE = ROOT / "docs/reference/configuration-reference.md"
 HEAD = """\
 <!-- Generated from config/broker.yaml by `integration-tests/docs/test --regenerate`. -->
 
 # Configuration reference
 
-Every key with its default. [Configuration](configuration.md) explains the sources, the units and
+Every key with its default. [Configuration](../getting-started/configuration.md) explains the sources, the units and
 which keys are reloaded. `sluicemq explain KEY` prints the same text, with the value in effect.
 """
 TABLE_HEAD = "| Key | Default | Description |\n|---|---|---|"

@@ -32,7 +32,7 @@
 //! | [`Config`] | All settings, in code or YAML |
 //! | [`Snapshot`] | Every counter. They also go to the `metrics` facade |
 //!
-//! `docs/consumer-pools.md` in the repository is the manual.
+//! `docs/using/consumer-pools.md` in the repository is the manual.
 
 mod activity;
 mod broker_url;
@@ -76,5 +76,5 @@ pub use snapshot::{
 
 /// Compiles the examples of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/consumer-pools.md")]
+#[doc = include_str!("../../../docs/using/consumer-pools.md")]
 struct Manual;

@@ -1,4 +1,4 @@
-# Default values. docs/kubernetes.md explains secrets, probes and rolling updates.
+# Default values. docs/getting-started/kubernetes.md explains secrets, probes and rolling updates.
 # Keys follow the common RabbitMQ chart where they mean the same.
 
 # Refuse unknown keys, wrong types and values without effect. If false, Helm's notes warn about

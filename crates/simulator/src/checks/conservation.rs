@@ -18,7 +18,7 @@ use crate::queues::{Queue, scheduled_delay};
 pub(super) const CLOCK_RESOLUTION: Duration = Duration::from_millis(5);
 
 /// A link moves back to its node within this time of a recovery, and "for a moment it may run on two
-/// nodes" (`docs/shovels.md`).
+/// nodes" (`docs/using/shovels.md`).
 const LINK_MOVE_TIME: Duration = Duration::from_secs(1);
 
 /// What became of a published message.
