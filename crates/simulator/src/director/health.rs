@@ -13,7 +13,7 @@ use crate::queues::Queue;
 
 /// In a healthy cluster, no publisher has waited longer than this for a confirm.
 const STALL_MAX: Duration = Duration::from_millis(500);
-/// A link "goes on reading after two seconds" (`docs/reference/shovels.md`).
+/// A link "goes on reading after two seconds" (`crates/bridge/link-rules.md`).
 const UNREAD_MAX: Duration = Duration::from_millis(2_500);
 
 /// Succeeds if the links read their connections to the other broker. RabbitMQ closes one that is not
