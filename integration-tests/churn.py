@@ -37,6 +37,7 @@ QUEUE_FLAGS = (amqp.EXCLUSIVE, amqp.DURABLE | amqp.AUTO_DELETE, amqp.DURABLE)
 CYCLE_ROUNDS = 20
 # The records that a node keeps of each category.
 AUDIT_RECORDS = 1000
+AUDIT_BATCH = 100
 
 
 async def messaging(nodes: Sequence[Node], name: str, *login: str) -> None:
@@ -105,11 +106,15 @@ async def one_round(nodes: Sequence[Node], number: int) -> None:
         await addition(nodes, f"addition-{number}")
 
 
-async def fill_audit_trail(node: Node, number: int) -> None:
-    """Add a record to each category that the rounds would take many hours to fill."""
-    await node.put("users/filler", {"password": "guest", "tags": f"tag-{number}"})
-    await node.put("policies/%2F/filler", {"pattern": "^$", "definition": {"max-length": number}})
-    await failed_login([node], f"filler-{number}")
+async def fill_audit_trail(node: Node, first: int) -> None:
+    """Add a batch of records to each category that the rounds would take many hours to fill."""
+    numbers = range(first, first + AUDIT_BATCH)
+    for number in numbers:
+        await node.put("users/filler", {"password": "guest", "tags": f"tag-{number}"})
+        policy = {"pattern": "^$", "definition": {"max-length": number}}
+        await node.put("policies/%2F/filler", policy)
+    # Each takes seconds.
+    await asyncio.gather(*(failed_login([node], f"filler-{number}") for number in numbers))
 
 
 def summary(samples: Sequence[Sequence[float]]) -> str:
@@ -122,8 +127,9 @@ def summary(samples: Sequence[Sequence[float]]) -> str:
 
 
 async def churn(options: argparse.Namespace, name: str, nodes: Sequence[Node]) -> None:
-    for number in range(NODES * AUDIT_RECORDS):
-        await asyncio.wait_for(fill_audit_trail(nodes[number % NODES], number), options.timeout)
+    for first in range(0, NODES * AUDIT_RECORDS, AUDIT_BATCH):
+        filling = fill_audit_trail(nodes[first // AUDIT_RECORDS], first)
+        await asyncio.wait_for(filling, options.timeout)
     samples: list[list[float]] = []
     began, reports, failures = time.monotonic(), 0, 0
     for number in range(1, options.rounds + 1):
