@@ -40,8 +40,8 @@ pub use machine::{Abandoned, CommittedEntry, RequestId, Scratch, SnapshotMachine
 pub use raft::fuzz;
 pub use raft::{
     DIVERGED, InitialMemberFlag, InspectedFrame, LogDisk, LogDone, LogError, LogObserver,
-    RaftGroup, RaftTimeouts, ReplayedLog, StartMode, Survey, SurveyResult, control_stream,
-    single_member_state, voters_in_record, voters_in_state,
+    RaftGroup, RaftTimeouts, ReplayedLog, STALE_MESSAGE_TIME_MAX, StartMode, Survey, SurveyResult,
+    control_stream, single_member_state, voters_in_record, voters_in_state,
 };
 pub use raft::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog, SpareEntries};
 pub use solo::SoloGroup;

@@ -81,7 +81,7 @@ mod transfer_state;
 mod types;
 mod validation;
 
-pub use self::bootstrap::InitialMemberFlag;
+pub use self::bootstrap::{InitialMemberFlag, STALE_MESSAGE_TIME_MAX};
 pub use control::{voters_in_record, voters_in_state};
 pub use conversion::single_member_state;
 pub use divergence::DIVERGED;

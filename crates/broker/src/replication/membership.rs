@@ -9,6 +9,7 @@ pub(crate) mod identity;
 pub(super) mod json_file;
 pub(crate) mod nodes;
 pub(crate) mod rebalance;
+mod recent_starts;
 mod reconcile;
 pub(crate) mod replicas;
 pub(crate) mod resize;

@@ -65,8 +65,8 @@ const PROBE_EVERY: Duration = Duration::from_millis(200);
 const WARN_AFTER: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a message from this member's previous incarnation may still be on its way to the
-/// leader.
-const STALE_MESSAGE_TIME_MAX: Duration = Duration::from_secs(5);
+/// leader. A member that is behind does not vote for this long after its start.
+pub const STALE_MESSAGE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How long a node that is configured as the only member waits for connections from other nodes,
 /// which may know it from before.
