@@ -2,7 +2,7 @@
 //!
 //! Every member of the stream's group applies the same batches in the same way, so there is no
 //! state that only the leader has. A consumer stays on the node of its client and reads blocks of
-//! messages, from the local replica if there is one. `docs/internals/streams.md` explains why that
+//! messages, from the local replica if there is one. `crates/broker/streams.md` explains why that
 //! is safe.
 //!
 //! A stream is the role of a `Queue`, which gives it routing, admission and a replica group.

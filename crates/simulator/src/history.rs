@@ -22,7 +22,7 @@ pub(crate) const NOTICE_TIME: Duration = Duration::from_secs(2);
 pub(crate) type MessageId = u64;
 pub(crate) type ConnectionId = u64;
 
-/// The name of a rule. `docs/internals/simulation.md` has the details.
+/// The name of a rule. `crates/simulator/README.md` has the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
 pub(crate) enum Check {
     /// No thread panics

@@ -1,5 +1,5 @@
 //! Runs a cluster of complete brokers under faults, in one process and determined by one seed.
-//! `docs/internals/simulation.md` explains how to use and extend it.
+//! `crates/simulator/README.md` explains how to use and extend it.
 //!
 //! Each module uses only those below it.
 //!
