@@ -64,7 +64,7 @@ impl Broker {
         self.add_sources(cursor, ids.iter().filter_map(|id| context.queue(*id)));
         ids.extend(revisited);
         // Neither a parked message nor the activity of a stream counts as a change.
-        ids.extend(context.flow.watched.lock().iter());
+        ids.extend(context.flow.watched_queues());
         let streams = self.node().engine.all_streams();
         ids.extend(streams.iter().map(|(queue, _)| queue.id));
         ids.sort_unstable();

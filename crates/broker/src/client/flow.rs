@@ -145,6 +145,8 @@ pub(crate) struct FlowControl {
     /// Queues with parked messages or an unreported overfull/underfull change. Bounded by the
     /// number of queues.
     pub(crate) watched: Mutex<FxHashSet<QueueId>>,
+    /// The queue that the flow monitor has taken out of `watched` to check it.
+    pub(crate) polled: Mutex<Option<QueueId>>,
     /// Whether any connection was blocked by an alarm and has not been unblocked yet.
     pub(crate) connections_alarmed: AtomicBool,
     /// Connections whose consumers wait for the in-flight budget and have no task yet, and the
@@ -195,6 +197,7 @@ impl FlowControl {
             over_share: Mutex::default(),
             byte_limited: Mutex::default(),
             watched: Mutex::default(),
+            polled: Mutex::default(),
             connections_alarmed: AtomicBool::new(false),
             memory_waits: Mutex::default(),
             memory_wait_added: Arc::default(),
@@ -202,6 +205,14 @@ impl FlowControl {
             held: Mutex::default(),
             refused: Mutex::default(),
         }
+    }
+
+    /// Returns the watched queues, including the one that the flow monitor is checking.
+    pub(crate) fn watched_queues(&self) -> Vec<QueueId> {
+        // This lock keeps the monitor from putting its queue back between the two reads.
+        let watched = self.watched.lock();
+        let polled = self.polled.lock().filter(|id| !watched.contains(id));
+        watched.iter().copied().chain(polled).collect()
     }
 
     /// Adds a queue to those that the flow monitor polls.

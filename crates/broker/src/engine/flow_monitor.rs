@@ -106,6 +106,7 @@ impl Engine {
                 self.context.flow.watched.lock().remove(&id);
                 continue;
             };
+            *self.context.flow.polled.lock() = Some(id);
             // Remove the queue before checking it, so that a concurrent `watch` is not lost.
             self.context.flow.watched.lock().remove(&id);
             // Release first, so that no message times out while there is capacity for it.
@@ -113,6 +114,7 @@ impl Engine {
             if self.expire_parked(&queue, now) {
                 self.context.flow.watch(id);
             }
+            *self.context.flow.polled.lock() = None;
             self.release_parked(&queue);
         }
         for channel in self.context.flow.held_channels() {
