@@ -140,9 +140,51 @@ fn every_node_finds_a_message_in_each_state_and_names_a_silent_node() {
     cluster.node(3).pause();
     cluster.expect_missed(1);
     let gap = format!(
-        "node {} did not respond; check that it runs (queue 'classic'",
+        "node {} did not respond; check that it runs (its removals and blocked publishers, \
+         queue 'classic'",
         name_of(3)
     );
     expect_find("classic --message-id m", 69, &gap);
     cluster.node(3).resume();
+}
+
+#[test]
+fn every_node_finds_parked_messages_in_memory_and_on_disk() {
+    let settings = [
+        "quorum.groups=1",
+        "flow.park_memory=1KiB",
+        "flow.hold_timeout=600s",
+    ];
+    let cluster = TestCluster::of_nodes(NODES, &settings);
+    cluster
+        .channel(3)
+        .declare(&QueueSpec::durable("full").argument("x-capacity-messages", 1));
+    let publisher = cluster.channel(2);
+    publisher.put_all("full", ["a", "b"]);
+    // The second one exceeds the memory for parked messages.
+    for body in ["x".to_owned(), "x".repeat(2_048)] {
+        let wanted = Properties {
+            message_id: Some("m".to_owned()),
+            ..Properties::persistent()
+        };
+        publisher.publish(&Publication::to_queue("full", body.as_str()).with(wanted));
+    }
+    let expected = vec!["full: blocked".to_owned(); 2];
+    for node in 1..=NODES {
+        expect_soon("the results", &expected, || search(&cluster, node));
+    }
+
+    let step = cluster.http(1).get("/api/search/%2F?message_id=m&depth=1");
+    assert_eq!(step["messages_examined"], 1);
+    assert_eq!(step["not_covered"][0]["kind"], "depth");
+    let text = step["messages"][0]["text"].as_str().unwrap_or_default();
+    let node = format!("on node {};", name_of(2));
+    for part in ["by client '127.0.0.1:", node.as_str(), "at its capacity"] {
+        assert!(text.contains(part), "{text}");
+    }
+
+    // The searches have left both messages to be enqueued.
+    let worker = cluster.channel(3);
+    worker.purge("full");
+    worker.expect_ready("full", 2);
 }

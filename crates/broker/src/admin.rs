@@ -26,6 +26,7 @@ mod maintenance;
 mod messages;
 mod nodes;
 mod object_memory;
+mod parked;
 mod peer_query;
 mod prune;
 mod queue;
@@ -56,6 +57,7 @@ pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, Syn
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::{LossConsent, NodeMembershipError};
 pub use self::object_memory::{ObjectMemoryView, ObjectOwner};
+pub use self::parked::{ParkedEntry, ParkedRead};
 pub use self::queue::{LocalQueue, QueueIdRange, QueueView, persistent};
 pub use self::queue_sample::{QueueLeader, QueueSample};
 pub use self::queue_scan::QueueScan;

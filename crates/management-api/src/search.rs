@@ -96,7 +96,7 @@ pub struct FoundMessage {
     pub state: String,
     /// The state in words.
     pub text: String,
-    /// The connection name of the client that holds an unacked message.
+    /// The connection name of the client that holds an unacked message, or published a parked one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
     /// The message, as `peek` returns it.

@@ -16,17 +16,6 @@ impl Broker {
         is_blocked == Some(true)
     }
 
-    /// Returns the queues for which this node's blocked publishers have parked messages.
-    pub fn queues_with_parked_messages(&self) -> Vec<QueueId> {
-        let context = self.node().context();
-        let mut queues: Vec<QueueId> = context.flow.watched.lock().iter().copied().collect();
-        queues.retain(|id| {
-            self.queue_flow(*id)
-                .is_some_and(|flow| flow.parked_messages > 0)
-        });
-        queues
-    }
-
     /// Returns whether another node is reachable, and runs a release without the search.
     pub fn lacks_search(&self, node: u64) -> bool {
         let (replication, node) = (self.node().replication.as_ref(), NodeId(node));

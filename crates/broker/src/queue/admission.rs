@@ -235,6 +235,27 @@ impl AdmissionState {
         })
     }
 
+    /// Returns the `count` oldest parked publishes from the ticket `first` on, with their channels.
+    pub(crate) fn parked_from(
+        &self,
+        first: u64,
+        count: usize,
+    ) -> Vec<(&Arc<ChannelState>, &ParkedPublish)> {
+        let mut oldest = BTreeMap::new();
+        for line in self.wait_list.iter() {
+            let start = line.parked.partition_point(|parked| parked.ticket < first);
+            for parked in line.parked.range(start..) {
+                oldest.insert(parked.ticket, (&line.channel, parked));
+                if oldest.len() > count
+                    && oldest.pop_last().map(|(ticket, _)| ticket) == Some(parked.ticket)
+                {
+                    break;
+                }
+            }
+        }
+        oldest.into_values().collect()
+    }
+
     /// Returns the queue's own memory limit, and the high-water mark above which it pages out.
     pub(crate) fn memory_limit(&self) -> Option<(u64, u64)> {
         let MemoryLimit {

@@ -1,6 +1,7 @@
 //! Parked messages: publishes that wait, in memory or in their channel's spill file, until a queue
 //! admits them.
 
+use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -84,23 +85,24 @@ impl ParkedMessage {
         }))
     }
 
-    /// Returns the message's blob, or `None` if it cannot be read from the spill file.
-    pub(crate) fn blob(&self) -> Option<Bytes> {
+    /// Reads the message's blob. A failure has no effect on its publisher.
+    pub(crate) fn read(&self) -> io::Result<Bytes> {
         match &self.bytes {
-            ParkedBytes::Memory(bytes) => Some(bytes.clone()),
-            ParkedBytes::Disk(span) => match self.channel.spill.lock().read(*span) {
-                Ok(bytes) => Some(bytes),
-                Err(error) => {
-                    tracing::error!(%error, "failed to read a blocked publisher's message from disk");
-                    let publishes = &self.channel.plain_publishes;
-                    if publishes.has_pending() {
-                        let what = "failed to read a parked message from disk".into();
-                        publishes.record_loss(|| Refusal::Broken { what });
-                    }
-                    None
-                }
-            },
+            ParkedBytes::Memory(bytes) => Ok(bytes.clone()),
+            ParkedBytes::Disk(span) => self.channel.spill.lock().read(*span).inspect_err(|error| {
+                tracing::error!(%error, "failed to read a blocked publisher's message from disk");
+            }),
         }
+    }
+
+    /// Returns the message's blob. If it cannot be read from the spill file, records it as lost.
+    pub(crate) fn blob(&self) -> Option<Bytes> {
+        let (blob, publishes) = (self.read().ok(), &self.channel.plain_publishes);
+        if blob.is_none() && publishes.has_pending() {
+            let what = "failed to read a parked message from disk".into();
+            publishes.record_loss(|| Refusal::Broken { what });
+        }
+        blob
     }
 }
 

@@ -118,6 +118,8 @@ function summaryCells({ state, arrived, message, death, delayed_until: due, byte
  */
 export function messageDisclosure(queued, vhost) {
   const { entry, message, death, channel_details: channel } = queued;
+  // Of the blocked messages, only those that are not enqueued yet have a channel: their publisher's.
+  const isParked = queued.state === 'blocked' && Boolean(channel);
   const summary = element('summary', {},
     element('span', { class: 'quiet' }, queued.arrived && `Offset ${entry}`), summaryCells(queued).map((cell) => element('span', {}, cell)));
   const details = element('details', {}, summary);
@@ -129,11 +131,11 @@ export function messageDisclosure(queued, vhost) {
       Node: queued.node,
       'Delivery count': queued.delivery_count,
       Consumer: queued.consumer_tag,
-      'Delivered on': channel && link(channel.name, 'channels', channel.name),
+      [isParked ? 'Published on' : 'Delivered on']: channel && link(channel.name, 'channels', channel.name),
       'Delivered at': optionalTime(queued.unacked_since),
       'Delayed until': optionalTime(queued.delayed_until),
       'Expires at': optionalTime(queued.expires_at),
-      'Entry ID': String(entry),
+      'Entry ID': isParked ? undefined : String(entry),
     }) : note('The message has left the queue.'))), { once: true });
   return details;
 }

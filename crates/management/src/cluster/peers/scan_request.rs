@@ -34,7 +34,7 @@ impl SearchCriteria {
 /// How far one queue has been scanned.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ScanPosition {
-    /// The next entry id or stream offset.
+    /// The next entry id, stream offset or ticket of a parked message.
     pub(crate) entry: u64,
     /// The number of messages read so far.
     pub(crate) examined: u64,
@@ -47,5 +47,7 @@ pub(crate) struct ScanRequest {
     pub(crate) depth: u64,
     /// Where to start. A request that resumes a queue has no other queue.
     pub(crate) position: ScanPosition,
+    /// Whether to read what the node has parked for the queues, instead of their own messages.
+    pub(crate) is_parked: bool,
     pub(crate) queues: Vec<QueueId>,
 }

@@ -1,6 +1,7 @@
 //! Serves a peek at a stream. Every node can read a stream, so it is not forwarded to the leader.
 
 use axum::response::Response;
+use broker::MessageView;
 use broker::admin::{BrowseFrom, StreamMessage};
 use broker_core::metadata::QueueId;
 use broker_core::stream::StreamStart;
@@ -90,25 +91,36 @@ fn parse_offset(text: &str, count: usize) -> Option<BrowseFrom> {
 
 /// Returns `None` if the stored message is damaged.
 pub(super) fn render_message(message: &StreamMessage, truncate: usize) -> Option<QueuedMessage> {
-    message.with_view(|view| {
-        let properties = amqp::Properties::trusted(view.properties);
-        QueuedMessage {
-            entry: message.offset,
-            state: "retained".to_owned(),
-            arrived: Some(iso8601(message.timestamp_ms)),
-            bytes: u32::try_from(view.body.len()).unwrap_or(u32::MAX),
-            priority: 0,
-            persistent: properties.delivery_mode() == Some(2),
-            expires_at: None,
-            delivery_count: 0,
-            acquired_count: 0,
-            consumer_tag: None,
-            channel_details: None,
-            unacked_since: None,
-            delayed_until: None,
-            message: Some(content(&view, truncate, false)),
-            death: render_death(&properties),
-            node: None,
-        }
+    message.with_view(|view| QueuedMessage {
+        arrived: Some(iso8601(message.timestamp_ms)),
+        ..render_view(&view, message.offset, "retained", truncate)
     })
+}
+
+/// Renders a message that has no delivery state.
+pub(super) fn render_view(
+    view: &MessageView<'_>,
+    entry: u64,
+    state: &str,
+    truncate: usize,
+) -> QueuedMessage {
+    let properties = amqp::Properties::trusted(view.properties);
+    QueuedMessage {
+        entry,
+        state: state.to_owned(),
+        arrived: None,
+        bytes: u32::try_from(view.body.len()).unwrap_or(u32::MAX),
+        priority: 0,
+        persistent: properties.delivery_mode() == Some(2),
+        expires_at: None,
+        delivery_count: 0,
+        acquired_count: 0,
+        consumer_tag: None,
+        channel_details: None,
+        unacked_since: None,
+        delayed_until: None,
+        message: Some(content(view, truncate, false)),
+        death: render_death(&properties),
+        node: None,
+    }
 }

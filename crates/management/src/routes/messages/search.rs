@@ -4,8 +4,9 @@
 //! and returns a cursor. The broker keeps no state: a client shows progress between the steps, and
 //! stops by not asking again.
 //!
-//! The steps first go through the [`sources`], which their leaders [`scan`], and then through the
-//! [`history`] of the exchanges. Only the node that receives the request checks permissions.
+//! The steps go through the [`sources`], which their nodes [`scan`], and then through the [`history`]
+//! of the exchanges. Parked messages come first, so that one that is enqueued meanwhile is still
+//! found. Only the node that receives the request checks permissions.
 
 mod coverage;
 mod describe;
@@ -24,7 +25,7 @@ use futures::future::join_all;
 use management_api::SearchReport;
 
 use self::coverage::Gap;
-use self::request::{Cursor, Object, RESULTS_MAX, SEARCH_QUERY, STEP_TIME, Search, SourceKey};
+use self::request::{Cursor, Object, RESULTS_MAX, SEARCH_QUERY, STEP_TIME, Search};
 use self::scan::{ScanEnd, ScanQuery, Scanned};
 use self::sources::{Batch, Source};
 use crate::access::Caller;
@@ -59,17 +60,25 @@ async fn step(
     if let Some(object) = &search.only {
         search.authorize(object).await?;
     }
-    let mut report = match Cursor::parse(&query)? {
-        Cursor::Sources(first, position) => search_sources(search, first, position).await?,
+    let (mut report, shared) = (SearchReport::default(), Arc::clone(&search));
+    let results = match Cursor::parse(&query)? {
+        Cursor::Parked(first, position) => {
+            let parked = coverage::locate_parked(&search, &mut report).await;
+            let choose =
+                move || sources::next_parked_batch(&shared, &parked, first, position.examined > 0);
+            let batch = run_blocking(choose).await?;
+            search_sources(search, batch, position).await?
+        }
+        Cursor::Sources(first, position) => {
+            let choose = move || sources::next_batch(&shared, first, position.examined > 0);
+            let batch = run_blocking(choose).await?;
+            search_sources(search, batch, position).await?
+        }
         Cursor::Exchanges(first) => {
-            let shared = Arc::clone(&search);
-            let mut report = run_blocking(move || history::of_exchanges(&shared, &first)).await?;
-            if report.cursor.is_none() {
-                coverage::add_node_gaps(&search, &mut report).await;
-            }
-            report
+            run_blocking(move || history::of_exchanges(&shared, &first)).await?
         }
     };
+    report.append(results);
     report.queues_total = queues_total;
     report.time = now_ms();
     Ok(Json(report))
@@ -78,12 +87,9 @@ async fn step(
 /// Has the next sources scanned, on all their nodes at once.
 async fn search_sources(
     search: Arc<Search>,
-    first: SourceKey,
+    batch: Batch,
     position: ScanPosition,
 ) -> Result<SearchReport> {
-    let shared = Arc::clone(&search);
-    let is_resumed = position.examined > 0;
-    let batch = run_blocking(move || sources::next_batch(&shared, first, is_resumed)).await?;
     let mut requests: BTreeMap<Option<u64>, ScanRequest> = BTreeMap::new();
     for source in &batch.sources {
         if source.is_readable && !search.criteria.is_empty() {
@@ -91,6 +97,7 @@ async fn search_sources(
                 criteria: search.criteria.clone(),
                 depth: search.depth,
                 position,
+                is_parked: batch.is_parked,
                 queues: Vec::new(),
             });
             request.queues.push(source.key.0);
@@ -140,10 +147,21 @@ fn merge(
             add_source(search, source, scans.get_mut(&source.node), &mut report)
         };
         if let Some(position) = unfinished {
-            next = Cursor::Sources(source.key, position);
+            next = if batch.is_parked {
+                Cursor::Parked(source.key, position)
+            } else {
+                Cursor::Sources(source.key, position)
+            };
             break;
         }
-        report.queues_done += u64::from(matches!(source.object, Object::Queue(_)));
+        if !batch.is_parked && matches!(source.object, Object::Queue(_)) {
+            report.queues_done += 1;
+            // Every node has the history. It is read last, for a message that left during the scan.
+            if source.is_readable {
+                let removals = search.api.broker().queue_removals(source.key.0);
+                history::add(search, &source.object, removals, &mut report);
+            }
+        }
     }
     report.cursor = Some(next.encode());
     report
@@ -176,6 +194,9 @@ fn add_source(
             if scanned.has_unreadable {
                 Gap::Unreadable.add_to(report, object);
             }
+            if scanned.has_waiting_commit {
+                Gap::Parked.add_to(report, object);
+            }
             match scanned.end {
                 ScanEnd::Complete => {}
                 ScanEnd::Unfinished(position) => return Some(position),
@@ -183,11 +204,6 @@ fn add_source(
                 ScanEnd::NotLeader => Gap::NoLeader.add_to(report, object),
             }
         }
-    }
-    // Every node has the history. It is read last, for a message that has left during the scan.
-    if matches!(object, Object::Queue(_)) {
-        let removals = search.api.broker().queue_removals(source.key.0);
-        history::add(search, object, removals, report);
     }
     None
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use broker_core::metadata::QueueId;
 use futures::future::join_all;
 use management_api::SearchReport;
 use management_api::text::counted;
 
-use super::request::{Object, Search};
+use super::request::{Search, SourceKey};
 use crate::base::blocking::run_blocking;
 use crate::cluster::peers::{self, queries};
 
@@ -48,11 +47,11 @@ impl Gap {
             ),
             Self::Unreadable => (
                 "unreadable",
-                "some messages could not be read; see the leader's log".to_owned(),
+                "some messages could not be read; see the nodes' logs".to_owned(),
             ),
             Self::Parked => (
                 "parked",
-                "blocked publishers have messages that are not enqueued yet".to_owned(),
+                "a blocked transaction waits to commit; search again once it has".to_owned(),
             ),
             Self::UnidentifiedRemovals => (
                 "unidentified_removals",
@@ -63,12 +62,15 @@ impl Gap {
     }
 }
 
-/// Adds what any node can have, whether it leads a queue or not: parked messages, and removals that
-/// this node has not received.
-pub(super) async fn add_node_gaps(search: &Search, report: &mut SearchReport) {
+/// Returns for which queues each node has parked messages. A node that does not tell is a gap, also
+/// for the removals that this node has not received from it.
+pub(super) async fn locate_parked(
+    search: &Search,
+    report: &mut SearchReport,
+) -> BTreeSet<SourceKey> {
     const OF_NODE: &str = "its removals and blocked publishers";
     let (api, broker) = (&search.api, search.api.broker());
-    let (mut names, mut pending) = (Vec::new(), Vec::new());
+    let (mut nodes, mut pending) = (Vec::new(), Vec::new());
     for node in broker.cluster_nodes() {
         if broker.cluster_node() == Some(node.node) {
             continue;
@@ -77,27 +79,20 @@ pub(super) async fn add_node_gaps(search: &Search, report: &mut SearchReport) {
             Gap::OldNode(node.name).add_to(report, OF_NODE);
         } else {
             pending.push(peers::ask(api, node.node, queries::ParkedQueues));
-            names.push(node.name);
+            nodes.push((node.node, node.name));
         }
     }
     let mut replies = join_all(pending).await;
     let local = api.clone();
     replies.push(run_blocking(move || Ok(local.broker().queues_with_parked_messages())).await);
-    names.push(api.node().to_owned());
+    nodes.push((broker.cluster_node().unwrap_or(0), api.node().to_owned()));
 
-    let mut parked: BTreeSet<QueueId> = BTreeSet::new();
-    for (name, reply) in names.into_iter().zip(replies) {
+    let mut parked = BTreeSet::new();
+    for ((node, name), reply) in nodes.into_iter().zip(replies) {
         match reply {
-            Ok(queues) => parked.extend(queues),
+            Ok(queues) => parked.extend(queues.into_iter().map(|queue| (queue, node))),
             Err(_) => Gap::SilentNode(name).add_to(report, OF_NODE),
         }
     }
-    // A queue's page shows its blocked publishers without the read permission too.
-    let metadata = broker.metadata();
-    for queue in parked.iter().filter_map(|id| metadata.queue_by_id(*id)) {
-        let object = Object::Queue(queue.name.clone());
-        if queue.vhost == search.vhost && search.includes(&object) && !search.criteria.is_empty() {
-            Gap::Parked.add_to(report, object);
-        }
-    }
+    parked
 }

@@ -1,11 +1,13 @@
 //! Names the state of a found message. It is finer than that of `peek`, whose values are released.
 
-use broker::admin::{MessageState, QueuedMessage, StreamMessage};
+use broker::MessageView;
+use broker::admin::{MessageState, ParkedEntry, QueuedMessage, StreamMessage};
 use broker_core::metadata::QueueId;
 use management_api::FoundMessage;
 use management_api::text::duration_ms;
 
 use crate::base::time::now_ms;
+use crate::render;
 use crate::routes::messages::browse;
 use crate::routes::messages::peek::{self, PEEK_TRUNCATE_DEFAULT};
 use crate::state::Api;
@@ -68,6 +70,23 @@ pub(super) fn queued(api: &Api, queue: QueueId, message: &QueuedMessage) -> Foun
         .filter(|channel| !channel.user.is_empty());
     let mut found = FoundMessage::new(state, text, details);
     found.client = client;
+    found
+}
+
+/// Describes a message of a blocked publisher.
+pub(super) fn parked(api: &Api, entry: &ParkedEntry, view: &MessageView<'_>) -> FoundMessage {
+    let (client, node) = (entry.channel.connection().client_name(), api.node());
+    let age = duration_ms(now_ms().saturating_sub(entry.since_ms));
+    let text = format!(
+        "published {age} ago by client '{client}' on node {node}; not enqueued yet, because the \
+         queue blocks publishers at {}",
+        entry.limit
+    );
+    // It has no entry id yet, and its ticket could be mistaken for that of another message.
+    let mut details = browse::render_view(view, 0, "blocked", PEEK_TRUNCATE_DEFAULT);
+    details.channel_details = Some(render::channel_details(&entry.channel, node));
+    let mut found = FoundMessage::new("blocked", text, details);
+    found.client = Some(client);
     found
 }
 

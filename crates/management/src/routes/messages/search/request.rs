@@ -202,12 +202,15 @@ fn parse_criteria(query: &ListQuery) -> Result<SearchCriteria> {
 }
 
 /// Orders the sources, whichever nodes lead them. The number is 0, except that it is the node for a
-/// transient delayed exchange, which has a store on each.
+/// transient delayed exchange, which has a store on each, and for parked messages in a cluster.
 pub(super) type SourceKey = (QueueId, u64);
+
+pub(super) const FIRST_SOURCE: SourceKey = (QueueId(0), 0);
 
 /// Where a step starts. It comes from the client, so it must grant nothing.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Cursor {
+    Parked(SourceKey, ScanPosition),
     Sources(SourceKey, ScanPosition),
     /// At the history of the exchange with this name, or of the next one.
     Exchanges(String),
@@ -216,7 +219,7 @@ pub(super) enum Cursor {
 impl Cursor {
     pub(super) fn parse(query: &ListQuery) -> Result<Self> {
         let Some(text) = query.get("cursor") else {
-            return Ok(Self::Sources((QueueId(0), 0), ScanPosition::default()));
+            return Ok(Self::Parked(FIRST_SOURCE, ScanPosition::default()));
         };
         let json = BASE64_URL_SAFE_NO_PAD.decode(text).unwrap_or_default();
         serde_json::from_slice(&json)

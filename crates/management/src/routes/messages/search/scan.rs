@@ -1,4 +1,5 @@
-//! Reads the messages of the queues that this node leads, for one step of a search.
+//! Reads the messages of the queues that this node leads, or those that it has parked, for one step
+//! of a search.
 //!
 //! The bounds are checked after each message, so a step makes progress however slow the disk is.
 
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use amqp::Properties;
 use broker::MessageView;
-use broker::admin::{BrowseFrom, MessageStateFilter};
+use broker::admin::{BrowseFrom, MessageStateFilter, ParkedRead};
 use broker_core::metadata::QueueId;
 use broker_core::settings::QueueKind;
 use management_api::FoundMessage;
@@ -51,6 +52,7 @@ pub(crate) struct Scanned {
     pub(super) found: Vec<FoundMessage>,
     pub(super) examined: u64,
     pub(super) has_unreadable: bool,
+    pub(super) has_waiting_commit: bool,
     pub(super) end: ScanEnd,
 }
 
@@ -96,6 +98,10 @@ struct Scanner<'a> {
 impl Scanner<'_> {
     fn scan(&mut self, queue: QueueId) -> Result<Scanned> {
         let (broker, mut scanned) = (self.api.broker(), Scanned::default());
+        if self.request.is_parked {
+            scanned.end = self.scan_parked(queue, &mut scanned)?;
+            return Ok(scanned);
+        }
         let kind = broker
             .metadata()
             .queue_by_id(queue)
@@ -145,6 +151,37 @@ impl Scanner<'_> {
                     }
                 }
                 advance(&mut position, scanned, message.entry);
+                if self.is_spent() {
+                    return Ok(ScanEnd::Unfinished(position));
+                }
+            }
+        }
+    }
+
+    /// Reads the messages that are parked for a queue, from the oldest on.
+    fn scan_parked(&mut self, queue: QueueId, scanned: &mut Scanned) -> Result<ScanEnd> {
+        let (api, mut position) = (self.api, self.request.position);
+        loop {
+            let page = api.broker().list_parked(queue, position.entry, PAGE);
+            if page.is_empty() {
+                return Ok(ScanEnd::Complete);
+            }
+            for entry in page {
+                if position.examined >= self.request.depth {
+                    return Ok(ScanEnd::Depth);
+                }
+                self.reserve(entry.read_bytes as usize)?;
+                let read = entry.read(|view| {
+                    self.examine(&view)
+                        .then(|| describe::parked(api, &entry, &view))
+                });
+                match read {
+                    ParkedRead::Message(found) => scanned.found.extend(found),
+                    ParkedRead::Commit => scanned.has_waiting_commit = true,
+                    ParkedRead::Unreadable => scanned.has_unreadable = true,
+                    ParkedRead::Gone => {}
+                }
+                advance(&mut position, scanned, entry.ticket);
                 if self.is_spent() {
                     return Ok(ScanEnd::Unfinished(position));
                 }

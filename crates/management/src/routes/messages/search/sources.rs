@@ -1,11 +1,12 @@
 //! Chooses the *sources* of one step: the queues, streams and stores of delayed exchanges that come
-//! next in the order of their ids.
+//! next in the order of their ids. What one node has parked for one of them is a source too.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use broker_core::metadata::QueueId;
 
-use super::request::{Cursor, Object, STEP_TIME, Search, SourceKey};
+use super::request::{Cursor, FIRST_SOURCE, Object, STEP_TIME, Search, SourceKey};
 use crate::cluster::peers::ScanPosition;
 use crate::error::Result;
 
@@ -22,6 +23,7 @@ pub(super) struct Source {
 
 pub(super) struct Batch {
     pub(super) sources: Vec<Source>,
+    pub(super) is_parked: bool,
     /// Where the search continues once all of them are finished.
     pub(super) next: Cursor,
 }
@@ -71,7 +73,58 @@ pub(super) fn next_batch(search: &Search, first: SourceKey, is_resumed: bool) ->
         Some(key) => Cursor::Sources(key, ScanPosition::default()),
         None => Cursor::Exchanges(String::new()),
     };
-    Ok(Batch { sources, next })
+    Ok(Batch {
+        sources,
+        is_parked: false,
+        next,
+    })
+}
+
+/// Like [`next_batch`], for the sources of parked messages. If none is left, returns the first batch
+/// of the others.
+pub(super) fn next_parked_batch(
+    search: &Search,
+    parked: &BTreeSet<SourceKey>,
+    first: SourceKey,
+    is_resumed: bool,
+) -> Result<Batch> {
+    let ids = Vec::from_iter(parked.range(first..).map(|key| key.0));
+    let mut objects = BTreeMap::new();
+    for ((id, _), object) in with_delay_stores(search, &ids)? {
+        if search.includes(&object) && !search.criteria.is_empty() {
+            objects.insert(id, object);
+        }
+    }
+    let own = search.api.broker().cluster_node().unwrap_or(0);
+    let mut next = Cursor::Sources(FIRST_SOURCE, ScanPosition::default());
+    let (mut sources, started) = (Vec::new(), Instant::now());
+    for &key in parked.range(first..) {
+        let Some(object) = objects.get(&key.0) else {
+            continue;
+        };
+        let is_late = !sources.is_empty() && started.elapsed() >= STEP_TIME;
+        if sources.len() == BATCH_MAX || is_late || (is_resumed && key != first) {
+            next = Cursor::Parked(key, ScanPosition::default());
+            break;
+        }
+        sources.push(Source {
+            key,
+            object: object.clone(),
+            node: (key.1 != own).then_some(key.1),
+            is_readable: search.may_read(object),
+        });
+    }
+    // The position of a resumed source must not be applied to another.
+    if sources.is_empty() && !is_resumed {
+        return next_batch(search, FIRST_SOURCE, false);
+    }
+    // A missing permission is reported once, with the queue itself.
+    sources.retain(|source| source.is_readable);
+    Ok(Batch {
+        sources,
+        is_parked: true,
+        next,
+    })
 }
 
 /// Returns the lowest queue ids from `first` on. If more than a batch is left, the first id of the
