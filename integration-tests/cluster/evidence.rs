@@ -56,6 +56,10 @@ fn evidence_survives_a_transfer_a_crash_and_a_restart() {
     shop.connection().close();
     let failing = named_client(&cluster, third, "billing");
     failing.get_soon("q");
+    expect_soon("the holder", &json!("billing"), || {
+        let path = "/api/search/%2F?queue=q&message_id=poison";
+        cluster.http(second).get(path)["messages"][0]["client"].clone()
+    });
     failing.close();
     let letter = cluster.channel(third).get_soon("dead");
     let client = letter.properties.get("x-death-client");

@@ -179,6 +179,11 @@ impl ChannelView {
         format!("{} ({})", self.connection().name(), self.number())
     }
 
+    /// Returns the client's name. For a channel of another node, its connection lacks that.
+    pub fn client_name(&self) -> String {
+        self.0.client_and_number().0
+    }
+
     /// Returns the channel's connection.
     pub fn connection(&self) -> ConnectionView {
         ConnectionView(self.0.connection.clone(), self.1.clone())

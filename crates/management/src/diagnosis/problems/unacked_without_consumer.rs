@@ -30,7 +30,7 @@ pub(super) fn find(broker: &Broker, queue: QueueId, now_ms: u64) -> Option<(Queu
     });
     let (since_ms, channel) = overdue.min_by_key(|(since_ms, _)| *since_ms)?;
     let condition = QueueCondition::UnackedWithoutConsumer {
-        client: channel.connection().client_name(),
+        client: channel.client_name(),
         unacked_ms: now_ms.saturating_sub(since_ms),
     };
     Some((condition, since_ms))
