@@ -32,6 +32,23 @@ fn evidence(cluster: &TestCluster, node: u64) -> Value {
     })
 }
 
+fn expect_names_to_need_monitoring(cluster: &TestCluster, node: u64) {
+    let http = cluster.http(node);
+    for (tag, expected) in [
+        ("management", json!(["(hidden)", "(hidden)", 3])),
+        ("monitoring", json!(["guest", "shop", 3])),
+    ] {
+        let user = json!({"password": "secret", "tags": tag});
+        http.put(&format!("/api/users/{tag}"), &user);
+        let nothing = json!({"configure": "^$", "write": "^$", "read": "^$"});
+        http.put(&format!("/api/permissions/%2F/{tag}"), &nothing);
+        let why = http.request("GET", WHY).as_user(tag, "secret").send();
+        let row = &why.body["publishers"][0];
+        let shown = json!([row["user"], row["client"], row["messages"]]);
+        assert_eq!(shown, expected);
+    }
+}
+
 #[test]
 fn evidence_survives_a_transfer_a_crash_and_a_restart() {
     let mut cluster = TestCluster::start();
@@ -84,6 +101,7 @@ fn evidence_survives_a_transfer_a_crash_and_a_restart() {
         }
     };
     expect_acks(&cluster, &[first, second, third], 1);
+    expect_names_to_need_monitoring(&cluster, second);
     cluster.expect_equal_members(std::iter::once("q".to_owned()));
     let why = cluster.http(first).get(WHY);
     let since = why["counted_since_ms"].as_u64().expect("A time.");

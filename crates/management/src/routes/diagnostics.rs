@@ -28,6 +28,9 @@ use crate::render;
 use crate::routes::internal_client::lookup_error;
 use crate::state::Api;
 
+/// Replaces the names of a publisher whose connections the caller may not see.
+const HIDDEN: &str = "(hidden)";
+
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route("/diagnosis", get(diagnose_cluster).returns::<Diagnosis>())
@@ -71,6 +74,13 @@ async fn diagnose_queue(
     let record = find(&api, &caller, &vhost, &queue)?;
     let mut rendered = diagnose_at_leader(api.clone(), record.clone()).await?;
     explain_links(&api, &caller, &record, &mut rendered.summary.why).await;
+    // The counts stay, so that the caller's own publishers do not seem to be the only ones.
+    for publisher in &mut rendered.publishers {
+        if !caller.is_monitor() && !caller.owns_connections_of(&publisher.user) {
+            HIDDEN.clone_into(&mut publisher.user);
+            HIDDEN.clone_into(&mut publisher.client);
+        }
+    }
     Ok(Json(rendered))
 }
 
