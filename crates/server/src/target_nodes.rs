@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use broker::Broker;
-use broker_core::target_nodes::{TARGET_BYTES_MAX, TargetNodes};
+use broker_core::target_nodes::{InvalidTarget, TARGET_BYTES_MAX, TargetNodes};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -41,13 +41,39 @@ pub(crate) async fn watch(path: Option<&Path>, broker: &Broker) -> Infallible {
 }
 
 fn read(path: &Path) -> Result<TargetNodes, String> {
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| {
             file.take(TARGET_BYTES_MAX as u64 + 1)
-                .read_to_string(&mut text)
+                .read_to_end(&mut bytes)
         })
         .map_err(|error| error.to_string())?;
-    text.parse::<TargetNodes>()
+    // Decoding shortens the text, so the parser would accept the start of a longer file.
+    if bytes.len() > TARGET_BYTES_MAX {
+        return Err(InvalidTarget::TooLong.to_string());
+    }
+    settings::decode_text(bytes)?
+        .parse::<TargetNodes>()
         .map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_byte_order_mark_is_accepted_and_counts_towards_the_limit() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let nodes_in = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            read(file.path()).map(String::from)
+        };
+        let text = "\u{feff}1@a:1\r\n";
+        let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(nodes_in(text.as_bytes()).unwrap(), "1@a:1");
+        assert_eq!(nodes_in(&utf16).unwrap(), "1@a:1");
+        let long = format!("{text}{},2@b:1", " ".repeat(TARGET_BYTES_MAX));
+        let refusal = InvalidTarget::TooLong.to_string();
+        assert_eq!(nodes_in(long.as_bytes()), Err(refusal));
+    }
 }
