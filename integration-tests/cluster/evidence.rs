@@ -6,6 +6,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
+use crate::classic_queues::sluicectl;
 use crate::local_cluster::{TestCluster, others};
 
 const WHY: &str = "/api/queues/%2F/q/why";
@@ -102,6 +103,9 @@ fn evidence_survives_a_transfer_a_crash_and_a_restart() {
     };
     expect_acks(&cluster, &[first, second, third], 1);
     expect_names_to_need_monitoring(&cluster, second);
+    let (_, csv) = sluicectl(&cluster, "find q --output csv");
+    let start = "where,message_id,state,details\nqueue 'q',poison,removed,";
+    assert!(csv.starts_with(start), "{csv}");
     cluster.expect_equal_members(std::iter::once("q".to_owned()));
     let why = cluster.http(first).get(WHY);
     let since = why["counted_since_ms"].as_u64().expect("A time.");

@@ -7,12 +7,20 @@ use std::num::NonZeroUsize;
 use clap::{ArgGroup, Args};
 use management_api::text::counted;
 use management_api::{FoundRemoval, SearchReport, api_path, encoded};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
 use crate::failure::{EX_DATAERR, EX_UNAVAILABLE, Failure, Result};
-use crate::output::{Table, duration_ms};
+use crate::output::{Format, Table, duration_ms};
 use crate::{escape, progress};
+
+/// The headers and fields of a result.
+const COLUMNS: [(&str, &str); 4] = [
+    ("WHERE", "where"),
+    ("MESSAGE ID", "message_id"),
+    ("STATE", "state"),
+    ("DETAILS", "details"),
+];
 
 /// Find a message by an id or a header, or see what became of it.
 #[derive(Args, Debug)]
@@ -67,7 +75,7 @@ impl Find {
         spinner.finish_and_clear();
         // The results of earlier steps are shown even if a later one has failed.
         if failure.is_none() || report.cursor.is_some() {
-            context.print_result(&json!(report), || text(&report))?;
+            print_report(context, &report)?;
         }
         match failure {
             Some(failure) => {
@@ -122,37 +130,73 @@ fn extent(report: &SearchReport) -> String {
     )
 }
 
+fn print_report(context: &CommandContext, report: &SearchReport) -> Result<()> {
+    if !matches!(context.format(), Format::Csv | Format::Name) {
+        return context.print_result(&json!(report), || text(report));
+    }
+    let fields = COLUMNS.map(|(_, field)| field);
+    let rows = result_rows(report)
+        .into_iter()
+        .map(|cells| Value::from_iter(fields.into_iter().zip(cells)));
+    context.print_rows(&Vec::from_iter(rows), &COLUMNS, "message_id")?;
+    for line in coverage(report) {
+        context.print_status(line);
+    }
+    Ok(())
+}
+
 fn text(report: &SearchReport) -> String {
-    let age = |at_ms: u64| duration_ms(report.time.saturating_sub(at_ms));
     let mut lines = Vec::new();
     if report.results() > 0 {
-        let mut table = Table::new(["WHERE", "MESSAGE ID", "STATE", "DETAILS"]);
-        for found in &report.messages {
-            let content = found.details.message.as_ref();
-            let id = content.and_then(|content| content.properties["message_id"].as_str());
-            table.push([
-                format!("{} '{}'", found.object, found.name),
-                id.unwrap_or_default().to_owned(),
-                found.state.clone(),
-                found.text.clone(),
-            ]);
-        }
-        for removal in &report.removals {
-            let state = if removal.certain {
-                "removed"
-            } else {
-                "possibly removed"
-            };
-            table.push([
-                format!("{} '{}'", removal.object, removal.name),
-                removal.message_id.clone().unwrap_or_default(),
-                state.to_owned(),
-                format!("{} ago: {}", age(removal.time), removal_details(removal)),
-            ]);
+        let mut table = Table::new(COLUMNS.map(|(header, _)| header));
+        for cells in result_rows(report) {
+            table.push(cells);
         }
         lines.push(table.to_string());
     }
-    lines.push(extent(report));
+    lines.extend(coverage(report));
+    lines.join("\n") + "\n"
+}
+
+fn result_rows(report: &SearchReport) -> Vec<[String; 4]> {
+    let mut rows = Vec::new();
+    for found in &report.messages {
+        let content = found.details.message.as_ref();
+        let id = content.and_then(|content| content.properties["message_id"].as_str());
+        rows.push([
+            format!("{} '{}'", found.object, found.name),
+            id.unwrap_or_default().to_owned(),
+            found.state.clone(),
+            found.text.clone(),
+        ]);
+    }
+    for removal in &report.removals {
+        let state = if removal.certain {
+            "removed"
+        } else {
+            "possibly removed"
+        };
+        rows.push([
+            format!("{} '{}'", removal.object, removal.name),
+            removal.message_id.clone().unwrap_or_default(),
+            state.to_owned(),
+            format!(
+                "{} ago: {}",
+                age(report, removal.time),
+                removal_details(removal)
+            ),
+        ]);
+    }
+    rows
+}
+
+fn age(report: &SearchReport, at_ms: u64) -> String {
+    duration_ms(report.time.saturating_sub(at_ms))
+}
+
+/// Returns the lines that say what the search has read and left out.
+fn coverage(report: &SearchReport) -> Vec<String> {
+    let mut lines = vec![extent(report)];
     if report.cursor.is_some() {
         lines.push(
             "not covered: the rest, because the search stopped early; see --limit".to_owned(),
@@ -170,9 +214,12 @@ fn text(report: &SearchReport) -> String {
         )));
     }
     if let Some(since) = report.removals_since {
-        lines.push(format!("removals older than {} may be missing", age(since)));
+        lines.push(format!(
+            "removals older than {} may be missing",
+            age(report, since)
+        ));
     }
-    lines.join("\n") + "\n"
+    lines
 }
 
 fn removal_details(removal: &FoundRemoval) -> String {
