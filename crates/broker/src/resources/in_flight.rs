@@ -127,7 +127,10 @@ impl Accounts {
         self.resize(account, 0, bytes);
     }
 
-    /// Charges and returns the oldest request that is admitted now, and is first in its line or may pass.
+    /// Charges and returns a request that is admitted now, from the line that has waited longest.
+    ///
+    /// The smallest that may pass precedes the first even if both are admitted. Otherwise each large
+    /// request would take all that the one before it has freed, and nothing would ever pass.
     fn grant_next(&mut self) -> Option<(Account, Request)> {
         self.lines.retain(|_, line| {
             while line.front().is_some_and(|own| own.granted.is_closed()) {
@@ -141,11 +144,15 @@ impl Accounts {
         let beside_largest = self.beside_largest();
         let admitted = self.lines.iter().filter_map(|(account, line)| {
             let (first, usage) = (line.front()?, self.usage(account, &beside_largest));
-            let at = line.iter().position(|own| {
-                (own.ticket == first.ticket || first.lets_pass(own.bytes))
-                    && usage.admits(own.bytes)
-            })?;
-            Some((line[at].ticket, account, at))
+            let (at, next) = line
+                .iter()
+                .enumerate()
+                .filter(|(_, own)| first.lets_pass(own.bytes) && !own.granted.is_closed())
+                .min_by_key(|(_, own)| own.bytes)
+                .unwrap_or((0, first));
+            usage
+                .admits(next.bytes)
+                .then_some((first.ticket, account, at))
         });
         let (account, at) = admitted
             .min()
@@ -370,6 +377,21 @@ mod tests {
             assert!(budget.request(Deliveries, &vhost, MIB).try_recv().is_ok());
         }
         assert!(budget.try_take(Deliveries, &vhost, MIB).is_none());
+    }
+
+    #[test]
+    fn freed_memory_goes_to_the_smallest_request_when_large_ones_fill_the_share() {
+        let (budget, vhost) = budget_of_32_mib();
+        let request = |bytes| budget.request(Deliveries, &vhost, bytes);
+        let _other = budget.try_take(StreamBlocks, &vhost, 28 * MIB).unwrap();
+        let held = budget.try_take(Deliveries, &vhost, 8 * MIB).unwrap();
+        let [mut large, mut medium, mut small] = [8 * MIB, 4 * MIB, MIB].map(request);
+        assert!(small.try_recv().is_err());
+        drop(held);
+        let passed = (small.try_recv().unwrap(), medium.try_recv().unwrap());
+        assert!(large.try_recv().is_err());
+        drop(passed);
+        assert!(large.try_recv().is_ok());
     }
 
     #[test]
