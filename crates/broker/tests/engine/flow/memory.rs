@@ -7,7 +7,8 @@ use broker_core::policy_value::PolicyValue;
 use test_kit::wait::until;
 
 use super::{KINDS, flow_of, publish};
-use crate::client::{Client, Sent, open_with, quorum, start_with_client};
+use crate::client::{Client, Sent, open, open_with, quorum, start_with_client, stop};
+use crate::streams::copy_files;
 
 async fn declare(client: &mut Client, queue: &str, kind: &str) {
     let arguments = match kind {
@@ -498,4 +499,51 @@ async fn a_consumer_with_more_than_its_share_of_memory_gets_no_more_until_it_ack
         assert_eq!(handed_out, number, "{kind}");
         until("nothing is rationed", || broker.byte_limited_queues() == 0).await;
     }
+}
+
+/// Publishes 1,000 persistent bytes that repeat their `message_id`, which has four digits.
+fn publish_with_id(client: &mut Client, id: u64) {
+    let id = format!("{id:04}");
+    let mut properties = vec![0x10, 0x80, 2, 4];
+    properties.extend_from_slice(id.as_bytes());
+    client.publish_with("", "q", &id.repeat(250), &properties);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_keeps_remembered_keys_within_their_share() {
+    let (dir, broker, mut client) = start_with_client().await;
+    // The share is 4,096 keys.
+    broker.apply(&vhost_limit(1 << 20)).await.unwrap();
+    let arguments = [
+        ("x-message-deduplication", Value::Bool(true)),
+        ("x-deduplication-property", Value::from("message_id")),
+        ("x-deduplication-window", Value::I64(86_400_000)),
+    ];
+    client.declare("q", true, &arguments).await;
+    client.channel.confirm_select().unwrap();
+    for first in (0..5_000).step_by(100) {
+        for id in first..first + 100 {
+            publish_with_id(&mut client, id);
+        }
+        client.channel.end_turn();
+        client.confirmed(first + 100).await;
+        client.drain("q").await;
+    }
+    // Under this limit the flow monitor forgets no key, so only the replay can.
+    broker.apply(&vhost_limit(1 << 30)).await.unwrap();
+    let crashed = tempfile::tempdir().unwrap();
+    copy_files(dir.path(), crashed.path());
+    copy_files(&dir.path().join("journal"), &crashed.path().join("journal"));
+    stop(broker, client).await;
+
+    let broker = open(crashed.path()).await;
+    let mut client = Client::connect(&broker);
+    // The last removals may not have been written.
+    client.drain("q").await;
+    client.channel.confirm_select().unwrap();
+    publish_with_id(&mut client, 2_500);
+    publish_with_id(&mut client, 0);
+    client.channel.end_turn();
+    client.confirmed(2).await;
+    assert_eq!(client.drain("q").await, ["0".repeat(1_000)]);
 }
