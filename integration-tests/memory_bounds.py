@@ -51,7 +51,8 @@ class Peaks:
         # Resets the peak, which so far is that of filling the queues.
         Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
         while True:
-            self.sample()
+            # Listing the sockets is slow, and the timed clients share this event loop.
+            await asyncio.to_thread(self.sample)
             await asyncio.sleep(SAMPLE_SECONDS)
 
     def describe(self, watermark_mib: int) -> str:
