@@ -51,7 +51,7 @@ pub(super) fn queued(api: &Api, queue: QueueId, message: &QueuedMessage) -> Foun
         } => {
             client = channel
                 .as_ref()
-                .map(|channel| channel.connection().client_name());
+                .map(broker::admin::ChannelView::client_name);
             let holder = match consumer {
                 Some(tag) => format!("consumer '{tag}'"),
                 None => "a channel".to_owned(),
