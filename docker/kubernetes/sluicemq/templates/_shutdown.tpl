@@ -48,14 +48,22 @@ Kubernetes tells a pod neither why it stops, nor of later changes to its ConfigM
 learns of a smaller size from the nodes that stay, and allows for their delay. The first three pods
 need not, because the quorum check protects the only shrink that is left, to two.
 
-The check fails when its time is up, or at once if the broker's HTTP API is not open, as during a
-start. Kubernetes reports that as a FailedPreStopHook event and then sends SIGTERM.
+Such a pod also gets only that long to finish its start. After a quick rollback the cluster never admits
+it, and it would wait for a majority until the quorum check ends.
+
+The check fails when its time is up, or at once if the broker does not run.
+Kubernetes reports that as a FailedPreStopHook event and then sends SIGTERM.
 */}}
 {{- define "sluicemq.preStop" -}}
 sleep {{ include "sluicemq.text" .Values.preStopSeconds | default "0" }}
 {{- with int (include "sluicemq.handoverSeconds" .) }}
 {{- $first := ternary 2 3 (eq (include "sluicemq.quorumWaitSeconds" $) "0") }}
 notice=$((${HOSTNAME##*-} < {{ $first }} ? 0 : {{ include "sluicemq.noticeSeconds" $ }}))
+tries=$notice
+until [ $notice = 0 ] || sluicectl list_vhosts >/dev/null; do
+  [ $((tries -= 1)) -gt 0 ] || exit 1
+  sleep 1
+done
 sluicectl --timeout {{ . }} cluster resize await-handover --notice $notice
 {{- end }}
 {{- with int (include "sluicemq.quorumWaitSeconds" .) }}
