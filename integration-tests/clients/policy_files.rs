@@ -366,9 +366,10 @@ fn an_export_sets_up_an_equal_broker() {
     assert_eq!(target.sluicectl(0, "policy export").0, exported);
     assert!(target.can_log_in("admin", "first"));
     source.sluicectl(0, "definitions export d.json");
+    // A definitions file has no place for the defaults of a vhost.
     assert_eq!(
         source.sluicectl(0, "policy export --from d.json").0,
-        exported
+        exported.replace("    defaults:\n      hold-timeout: 30s\n", "")
     );
 }
 

@@ -5,11 +5,14 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use integration_tests::connection::encode_publish;
-use integration_tests::{BrokerProcess, Connection, ConsumerSpec, Publication, QueueSpec};
+use integration_tests::{
+    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec,
+};
 
 use crate::declare;
 
 const MIB: u64 = 1 << 20;
+const YEAR_2100_MS: i64 = 4_102_444_800_000;
 const BODY_BYTES: usize = 256 << 10;
 /// How much each publisher tries to send.
 const FLOOD_BYTES: u64 = 400 * MIB;
@@ -116,9 +119,10 @@ fn the_memory_alarm_clears_when_the_queue_that_caused_it_is_purged() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
     let control = broker.channel();
     control.declare(&QueueSpec::quorum("deep"));
-    // With tiny messages, most of the memory is per-message bookkeeping.
+    // The index of scheduled messages cannot be paged out, so only the purge can end the alarm.
     let connection = broker.connect();
-    let message = Publication::to_queue("deep", "x");
+    let scheduled = Properties::persistent().header("x-opt-delivery-time", YEAR_2100_MS);
+    let message = Publication::to_queue("deep", "x").with(scheduled);
     let bytes = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
     drop(connection.channel(1));
     let mut stream = connection.into_stream();
@@ -128,6 +132,7 @@ fn the_memory_alarm_clears_when_the_queue_that_caused_it_is_purged() {
         .expect("A timeout above zero can be set.");
     while stream.write_all(&bytes).is_ok() {}
     drop(stream);
+    broker.http().expect_problem("memory alarm");
     control.purge("deep");
     let publisher = broker.channel();
     publisher.confirm_select();
