@@ -74,7 +74,7 @@ async fn a_dropped_message_has_its_id_and_a_purge_is_one_entry() {
         .purge_queue(QueueName::new("q"))
         .await
         .unwrap();
-    assert_eq!(history(&broker), ["1 maxlen m0 -", "999 purged - -"]);
+    assert_eq!(history(&broker), ["1 maxlen m0 -", "999 purged - guest"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,7 +95,7 @@ async fn publishes_and_unroutable_messages_are_known_after_their_client_has_gone
     let first = unroutable().pop().unwrap();
     assert_eq!(
         describe(&first),
-        format!("1 unroutable_dropped m0 {CLIENT}")
+        format!("1 unroutable_returned m0 {CLIENT}")
     );
     assert_eq!(first.routing_key.as_deref(), Some("typo"));
     let main = publishers().remove(0);

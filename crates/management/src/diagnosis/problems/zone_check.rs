@@ -65,8 +65,8 @@ pub(super) fn problem(risks: &ZoneRisks) -> Problem {
         let (verdict, step) = if critical.is_avoidable {
             (
                 "which moving replicas avoids",
-                "keep all nodes running while the cluster moves replicas, and use `sluicectl \
-                 add_member` and `delete_member` for groups that an operator has changed",
+                "keep all nodes running while the cluster moves replicas, and use \
+                 `sluicectl add_member` and `delete_member` for groups that an operator has changed",
             )
         } else {
             (
