@@ -48,6 +48,8 @@
 //! messages as live: they are copied to segments, the checkpoint does not list them as dead, and a
 //! segment that they have emptied is deleted only after the commit (`open_ends`).
 
+mod stored_run;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -60,6 +62,7 @@ use storage::{
     StorageError, StoreId, Tier,
 };
 
+use self::stored_run::stored_run;
 use crate::base::clock;
 use crate::engine::route::is_persisted;
 use crate::format::attributes::{Attributes, uncounted};
@@ -206,6 +209,25 @@ fn add_pending_removals(
     if out.len() > live {
         out.sort_unstable_by_key(|item| item.id);
     }
+}
+
+/// Returns the messages from this id on. From id 0, it leaves out many that are already on disk.
+fn page_out_candidates(
+    state: &QueueState,
+    from: u64,
+) -> impl Iterator<Item = EntryView<'_, MessageRef>> {
+    let live_from = |id: u64| state.machine.live_from(EntryId(id));
+    let skipped = match state.machine.last_id().filter(|_| from == 0) {
+        Some(last) => stored_run(
+            |id| live_from(id).map(|own| (own.id.0, own.content.segment_location().is_none())),
+            last.0,
+            state.memory.resident_messages(),
+        ),
+        None => from..from,
+    };
+    let Range { start, end } = skipped;
+    let head = live_from(from).take_while(move |own| own.id.0 < start);
+    head.chain(live_from(end))
 }
 
 /// Returns the bytes that may still be paged out to this tier. Transient messages beyond
@@ -405,10 +427,11 @@ impl Owner for StoreOwner {
         queue
             .with_state(|state| {
                 let mut kept_bytes = state.memory.index_bytes();
-                let first = state.machine.live_from(EntryId(0)).find(|entry| {
-                    if let MessageRef::Resident { len, .. } = &*entry.content {
-                        kept_bytes += u64::from(*len) + ENTRY_BYTES;
-                    }
+                let first = page_out_candidates(state, 0).find(|entry| {
+                    let MessageRef::Resident { len, .. } = &*entry.content else {
+                        return false;
+                    };
+                    kept_bytes += u64::from(*len) + ENTRY_BYTES;
                     kept_bytes > keep_bytes
                 });
                 match first {
@@ -434,7 +457,7 @@ impl Owner for StoreOwner {
             had_space
         };
         queue.with_state(|state| {
-            let live = state.machine.live_from(EntryId(from));
+            let live = page_out_candidates(state, from);
             let leaving = live.filter(|entry| {
                 let survives =
                     entry.content.is_logged() && is_persisted(queue.kind, entry.persistent);
