@@ -186,5 +186,9 @@ fn every_node_finds_parked_messages_in_memory_and_on_disk() {
     // The searches have left both messages to be enqueued.
     let worker = cluster.channel(3);
     worker.purge("full");
-    worker.expect_ready("full", 2);
+    for bytes in [1, 2_048] {
+        let delivery = worker.get_soon("full");
+        assert_eq!(delivery.body.len(), bytes);
+        worker.ack(&delivery);
+    }
 }
