@@ -12,8 +12,9 @@ HEAD = """\
 
 # Configuration reference
 
-Every key with its default. [Configuration](../getting-started/configuration.md) explains the sources, the units and
-which keys are reloaded. `sluicemq explain KEY` prints the same text, with the value in effect.
+Every key with its default. [Configuration](../getting-started/configuration.md) explains the
+sources, the units and which keys are reloaded. `sluicemq explain KEY` prints the same text,
+with the value in effect.
 """
 TABLE_HEAD = "| Key | Default | Description |\n|---|---|---|"
 
