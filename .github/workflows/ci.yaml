@@ -20,11 +20,16 @@ jobs:
       # The tests make network namespaces and start a container engine, whose files cannot be on an overlay.
       # Its memory limits need the host's control groups.
       options: --privileged --init --volume /tmp --cgroupns host
+      # The run needs more disk space than a runner promises, so its first step empties these.
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
       env:
         # The runner mounts the socket of the host's engine, whose ports and files are not this
         # container's. No engine answers here, so docker/test starts its own.
         DOCKER_HOST: unix:///run/no-engine.sock
     steps:
+      - run: find /unused -mindepth 2 -delete
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # The upgrade test builds the previous release.
