@@ -326,9 +326,12 @@ impl Replication {
                         && is_in_group(self.context(), settle.queue, group)
                 });
                 self.replay_settlements(group, leader);
-                self.report_unacked(group, leader);
             }
             let is_attached = self.is_group_attached(group, leader);
+            // Report again at the end, for a consumer that was cancelled before it was reattached.
+            if !begun || is_attached {
+                self.report_unacked(group, leader);
+            }
             if is_attached {
                 // No consumer accepts deliveries from the previous leader any more. Replay the
                 // settlements that were added in the meantime.
