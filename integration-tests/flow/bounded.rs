@@ -1,12 +1,13 @@
 //! Publishers that ignore flow control: memory stays within the sum of the budgets, and consumers
 //! on the same connection keep working.
 
+use std::cell::Cell;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use integration_tests::connection::encode_publish;
 use integration_tests::{
-    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec,
+    BrokerProcess, Connection, ConsumerSpec, Properties, Publication, QueueSpec, expect_after,
 };
 
 use crate::declare;
@@ -125,14 +126,20 @@ fn the_memory_alarm_clears_when_the_queue_that_caused_it_is_purged() {
     let message = Publication::to_queue("deep", "x").with(scheduled);
     let bytes = encode_publish(1, &message, connection.frame_max()).repeat(1_000);
     drop(connection.channel(1));
-    let mut stream = connection.into_stream();
+    let stream = connection.into_stream();
     let timeout = Some(Duration::from_secs(2));
     stream
         .set_write_timeout(timeout)
         .expect("A timeout above zero can be set.");
-    while stream.write_all(&bytes).is_ok() {}
+    // On a busy machine, a write can also time out without an alarm.
+    let sent = Cell::new(0);
+    expect_after(Duration::from_secs(120), "the memory alarm", &true, || {
+        while let Ok(written) = (&stream).write(&bytes[sent.get()..]) {
+            sent.set((sent.get() + written) % bytes.len());
+        }
+        !broker.http().problems("memory-alarm").is_empty()
+    });
     drop(stream);
-    broker.http().expect_problem("memory alarm");
     control.purge("deep");
     let publisher = broker.channel();
     publisher.confirm_select();
