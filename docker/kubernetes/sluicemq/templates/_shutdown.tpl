@@ -48,8 +48,8 @@ Kubernetes tells a pod neither why it stops, nor of later changes to its ConfigM
 learns of a smaller size from the nodes that stay, and allows for their delay. The first three pods
 need not, because the quorum check protects the only shrink that is left, to two.
 
-Such a pod also gets only that long to finish its start. After a quick rollback the cluster never admits
-it, and it would wait for a majority until the quorum check ends.
+A pod after the third gets scaling.noticeSeconds to finish its start. After a quick rollback the cluster
+never admits it, and it would wait for a majority until the quorum check ends.
 
 The check fails when its time is up, or at once if the broker does not run.
 Kubernetes reports that as a FailedPreStopHook event and then sends SIGTERM.
