@@ -283,13 +283,15 @@ async fn two_nodes(dir: &Path, disk: &GatedDisk) -> Vec<Broker> {
     let is_ready = |own: &Broker| own.readiness().is_ok() && own.metadata().has_request_ids();
     until("the nodes are ready", || brokers.iter().all(is_ready)).await;
     for change in initial_changes(&"/".into(), &"guest".into(), "".into(), "".into()) {
-        brokers[0].apply(&change).await.unwrap();
+        // On a busy machine, only the node that is asked is sure to have applied a change.
+        for broker in &brokers {
+            broker.apply(&change).await.unwrap();
+        }
     }
     brokers
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "outlasts the 15 s of a call between nodes"]
 #[allow(clippy::await_holding_lock, reason = "the lock is the stall")]
 async fn a_deletion_through_another_node_waits_for_dead_letters_beyond_one_call() {
     let (dir, disk) = (tempfile::tempdir().unwrap(), GatedDisk::default());
