@@ -13,11 +13,11 @@ const GROWTH_MAX: f64 = 10.0;
 const GROWTH_MAX_OTHER_TOOLCHAIN: f64 = 30.0;
 
 pub(crate) const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/counts/figures.yaml");
-pub(crate) const RECORDING: &str = "cargo test --workspace --test counts -- --record";
+pub(crate) const RECORDING: &str = "integration-tests/run --counts --record";
 
 const HEAD: &str = "\
 # Instructions of the hot functions in the dev profile, of one message, route or record each.
-# Written by `cargo test --workspace --test counts -- --record`; growth of more than 10 % fails,
+# Written by `integration-tests/run --counts --record`; growth of more than 10 % fails,
 # with another compiler or processor than these of more than 30 %.
 ";
 
@@ -79,6 +79,12 @@ impl Figures {
     fn is_same_toolchain(&self) -> bool {
         self.rustc == rustc() && self.processor == std::env::consts::ARCH
     }
+}
+
+/// Whether `integration-tests/run` built this program. An incremental build inlines less, so its
+/// counts are higher than the recorded ones.
+pub(crate) fn is_comparable_build() -> bool {
+    option_env!("CARGO_PROFILE_DEV_CODEGEN_UNITS") == Some("1")
 }
 
 fn rustc() -> String {

@@ -1,5 +1,5 @@
 # Instructions of the hot functions in the dev profile, of one message, route or record each.
-# Written by `cargo test --workspace --test counts -- --record`; growth of more than 10 % fails,
+# Written by `integration-tests/run --counts --record`; growth of more than 10 % fails,
 # with another compiler or processor than these of more than 30 %.
 rustc: rustc 1.95.0 (59807616e 2026-04-14)
 processor: x86_64

@@ -2,9 +2,9 @@
 //! counts them, so the results do not depend on the machine's load.
 //!
 //! ```sh
-//! cargo test --workspace --test counts                  # checks all cases
-//! cargo test --workspace --test counts -- NAME          # checks cases whose name contains NAME
-//! cargo test --workspace --test counts -- --record      # records an intended change
+//! integration-tests/run --only counts       # checks all cases
+//! integration-tests/run --counts NAME       # checks cases whose name contains NAME
+//! integration-tests/run --counts --record   # records an intended change
 //! ```
 //!
 //! This program links the broker's crates and starts no broker process. For each case, it runs
@@ -49,6 +49,10 @@ fn main() -> ExitCode {
 }
 
 fn record() -> ExitCode {
+    if !figures::is_comparable_build() {
+        eprintln!("this build has other settings; use {}", figures::RECORDING);
+        return ExitCode::from(2);
+    }
     let checked: Vec<Case> = cases()
         .into_iter()
         .filter(|case| !case.is_growth_case())

@@ -44,6 +44,10 @@ fn check(cases: &[Case], part: &str) -> ExitCode {
     }
     let mut chosen = cases.to_vec();
     chosen.retain(|case| case.name.contains(part));
+    if !figures::is_comparable_build() && !chosen.iter().all(Case::is_growth_case) {
+        println!("SKIPPED: the recorded counts, which need `integration-tests/run --only counts`");
+        chosen.retain(Case::is_growth_case);
+    }
     let checked = count_all(&chosen, |case, count| case.check(count, &figures));
     let failures: Vec<&CheckResult> = checked.iter().filter(|checked| checked.failed).collect();
     for checked in &checked {
