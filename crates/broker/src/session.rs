@@ -225,6 +225,7 @@ impl Session {
 
     /// Waits until the write backlog has shrunk enough for the socket to be read again.
     pub async fn wait_for_backlog(&self) {
+        let _wait = self.state.back_pressure.begin_write_wait();
         self.state
             .write_holds
             .wait(&self.node.context().write_backlog)

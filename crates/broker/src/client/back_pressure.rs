@@ -22,6 +22,20 @@ pub(crate) struct BackPressure {
     is_exempt: AtomicBool,
     /// The checks that have found publishes in flight since the last outcome.
     waiting_checks: AtomicU32,
+    /// The number of [`WriteWait`]s that exist.
+    write_waits: AtomicU32,
+    /// The checks that have found a [`WriteWait`] since the last one began.
+    write_wait_checks: AtomicU32,
+}
+
+/// Exists while the connection waits for a commit or for the write backlog. Both can last long after
+/// all of its own publishes are stored.
+pub(crate) struct WriteWait<'a>(&'a BackPressure);
+
+impl Drop for WriteWait<'_> {
+    fn drop(&mut self) {
+        self.0.write_waits.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl BackPressure {
@@ -52,9 +66,20 @@ impl BackPressure {
         self.waiting_checks.store(0, Ordering::Relaxed);
     }
 
-    /// Counts a periodic check that has found publishes in flight, and returns whether they are stalled.
-    pub(crate) fn check_stalled(&self) -> bool {
-        self.waiting_checks.fetch_add(1, Ordering::Relaxed) >= STALLED_CHECKS - 1
+    pub(crate) fn begin_write_wait(&self) -> WriteWait<'_> {
+        self.write_wait_checks.store(0, Ordering::Relaxed);
+        self.write_waits.fetch_add(1, Ordering::Relaxed);
+        WriteWait(self)
+    }
+
+    /// Counts a periodic check, and returns whether the publishes in flight or a [`WriteWait`] are stalled.
+    pub(crate) fn check_stalled(&self, has_in_flight: bool) -> bool {
+        let count =
+            |checks: &AtomicU32| checks.fetch_add(1, Ordering::Relaxed) >= STALLED_CHECKS - 1;
+        let is_publish_stalled = has_in_flight && count(&self.waiting_checks);
+        let is_wait_stalled =
+            self.write_waits.load(Ordering::Relaxed) > 0 && count(&self.write_wait_checks);
+        is_publish_stalled || is_wait_stalled
     }
 
     pub(super) fn applies(&self) -> bool {
@@ -62,5 +87,32 @@ impl BackPressure {
         self.is_exempt()
             || self.holds.load(Ordering::Relaxed) > 0
             || refused_at.0 > 0 && clock::now().0.abs_diff(refused_at.0) < REACTION_TIME.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_is_stalled_even_if_its_publishes_are_stored_meanwhile() {
+        let pressure = BackPressure::default();
+        let commit = pressure.begin_write_wait();
+        for _ in 1..STALLED_CHECKS {
+            assert!(!pressure.check_stalled(true));
+        }
+        pressure.record_outcome();
+        assert!(pressure.check_stalled(false));
+        drop(commit);
+        assert!(!pressure.check_stalled(false));
+    }
+
+    #[test]
+    fn short_waits_do_not_add_up_to_a_stall() {
+        let pressure = BackPressure::default();
+        for _ in 0..2 * STALLED_CHECKS {
+            let _wait = pressure.begin_write_wait();
+            assert!(!pressure.check_stalled(false));
+        }
     }
 }

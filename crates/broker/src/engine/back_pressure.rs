@@ -41,11 +41,11 @@ impl Engine {
     }
 
     /// Tells the queues which of their deliveries are held by clients under back-pressure, by
-    /// links, or by clients whose publishes are stalled.
+    /// links, or by clients whose publishes or commits are stalled.
     pub(crate) fn mark_blocked_consumers(&self) {
         let connections = self.context.connections.iter();
         let blocked = connections.filter(|own| {
-            own.has_in_flight() && own.back_pressure.check_stalled()
+            own.back_pressure.check_stalled(own.has_in_flight())
                 || own.is_under_back_pressure()
                 || own.claims_to_be_link
         });

@@ -204,6 +204,8 @@ impl Channel {
     /// Executes an admitted commit. Returns false if one of its messages is parked for lack of
     /// memory, so that the settlements and the reply follow when the last one is stored.
     async fn execute_commit(&mut self, commit: Commit) -> Result<bool, Refusal> {
+        let connection = Arc::clone(&self.state.connection);
+        let _wait = connection.back_pressure.begin_write_wait();
         let TransactionParts {
             publishes,
             settlements,
