@@ -46,7 +46,9 @@ pub(super) async fn publish(
         {
             connection.wait(RETRY_AFTER).await?;
         }
-        let is_refused = queue.always_confirms() && !connection.take_refused().is_empty();
+        // A blocked publisher has not retried yet, so it still waits for a confirm.
+        let is_refused = queue.always_confirms()
+            && (!connection.take_refused().is_empty() || refusals > 0 && window == 0);
         refusals = if is_refused { refusals + 1 } else { 0 };
         if refusals > QUICK_RETRIES_MAX {
             connection.pause(around(4 * RETRY_AFTER)).await?;
