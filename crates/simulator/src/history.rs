@@ -202,6 +202,8 @@ pub(crate) enum QueueStep {
 pub(crate) enum CopyStep {
     Arrived,
     Dispatched,
+    /// The length limit has chosen it. Its next step is its death or its removal.
+    Overflowed,
     /// It becomes a dead letter, and would otherwise be dropped for this reason.
     Died(RemovalReason),
     Removed(RemovalReason),

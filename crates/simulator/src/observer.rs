@@ -87,6 +87,7 @@ impl Observer {
                 return self.translate(recorded, id, QueueEvent::Arrived(entry, body));
             }
             QueueEvent::Dispatched(entry) => (entry.0, CopyStep::Dispatched),
+            QueueEvent::Overflowed(entry) => (entry.0, CopyStep::Overflowed),
             QueueEvent::Died(entry, why) => (entry.0, CopyStep::Died(RemovalReason::of_death(why))),
             QueueEvent::Removed(entry, reason) => (entry.0, CopyStep::Removed(reason)),
         };

@@ -42,6 +42,9 @@ impl Queue {
                 .extend(self.timeout_incidents(state, &effects));
             self.withdraw_timed_out(context, state, &effects);
         }
+        if !are_routine && context.is_observed() {
+            self.observe_overflows(context, &effects);
+        }
         let unreadable = deliver(
             self,
             context,
@@ -192,6 +195,33 @@ impl Queue {
             Effect::QueueExpired => {
                 state.mark_deleting(clock::now());
                 deferred.delete_reason = Some(QueueDeleteReason::Expired);
+            }
+        }
+    }
+
+    /// Reports what the length limit has chosen before the first delivery among `effects`.
+    #[cold]
+    fn observe_overflows(&self, context: &QueueContext, effects: &[Effect<MessageRef>]) {
+        for effect in effects {
+            match effect {
+                Effect::Deliver(_) => break,
+                Effect::Removed {
+                    id,
+                    why: RemovalReason::MaxLength,
+                    ..
+                }
+                | Effect::DeadLetter {
+                    id,
+                    reason: DeathReason::MaxLength,
+                    kept: false,
+                    ..
+                }
+                | Effect::DeadLetterPending {
+                    id,
+                    reason: DeathReason::MaxLength,
+                    ..
+                } => context.observe(self.id, || QueueEvent::Overflowed(*id)),
+                _ => {}
             }
         }
     }

@@ -37,6 +37,9 @@ pub enum QueueEvent<'a> {
     ArrivedLate(&'a [u8]),
     /// A message is sent to a client.
     Dispatched(EntryId),
+    /// The length limit has chosen a message before any delivery of the same turn. Its death or its
+    /// removal is reported after those deliveries.
+    Overflowed(EntryId),
     /// A purge begins. Its removals follow.
     Purging,
     /// A message becomes a dead letter. It is removed then, or once a target has it.

@@ -467,9 +467,14 @@ impl<'a> Subject<'a> {
                     .next_back()
                     .is_none_or(|last| last.at >= at || is_being_purged(last))
         });
+        // What the same turn has delivered after the choice was still ready then.
+        let previous = self.copy.steps.iter().rfind(|seen| seen.at < at);
+        let choice = previous.filter(|seen| seen.step == CopyStep::Overflowed);
+        let chosen_at = choice.map_or(at, |seen| seen.at);
         // "Just after a failover, unacknowledged messages count as ready, so `reject-publish` may
         // refuse early" (`docs/internals/replication.md`).
-        let ready = present.filter(|copy| !drops || Self { copy, ..*self }.holder(at).is_none());
+        let ready =
+            present.filter(|copy| !drops || Self { copy, ..*self }.holder(chosen_at).is_none());
         require(
             ready.count() > LENGTH_LIMIT,
             "its queue was within its limit",

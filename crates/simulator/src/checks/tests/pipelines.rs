@@ -7,7 +7,7 @@ use broker_core::queue::RemovalReason;
 use super::{FIRST, History, again};
 use crate::checks::{Setup, judge};
 use crate::history::Step::{Acked, Answered, Committed, Committing, Exhausted, Forwarding};
-use crate::history::{Answer, Check, Event, Place, Request};
+use crate::history::{Answer, Check, CopyStep, Event, Place, Request};
 use crate::pipeline::{
     Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
 };
@@ -115,6 +115,9 @@ fn drop_head_needs_more_ready_messages_than_the_limit() {
     let full = (1..=LENGTH_LIMIT as u64).fold(History::of(Queue::Stage(0)), History::stored);
     assert!(may_drop(full.clone().stored(99)));
     assert!(!may_drop(full.clone().stored(99).delivered(1)));
+    let choose = |history: History| history.copy_step(2, CopyStep::Overflowed);
+    assert!(may_drop(choose(full.clone().stored(99)).delivered(1)));
+    assert!(!may_drop(choose(full.clone().stored(99).delivered(1))));
     assert!(!may_drop(full));
 }
 
