@@ -17,6 +17,7 @@
 //! yet arrive. The publisher then sends the message again, and that copy must not be dropped. So an
 //! undecided message that may have been refused gets no key. With `keep: last` or `update` it keeps its key, so
 //! that a newer value replaces it, but it replaces nothing: its removal would then leave no value.
+//! That does not apply if the resync shows that a consumer holds it or has acked it.
 
 use super::counts::Amount;
 use super::effect::{Effect, Effects};
@@ -141,6 +142,19 @@ impl<C: ContentHandle> QueueMachine<C> {
         {
             keys.decisions.forgotten.push(id);
             work.departed.push(WorkRecord::Undecided { id, arrival });
+        }
+    }
+
+    /// Lets an undecided message that is being acked replace the older values. Once it has left,
+    /// `decide_keys` could not tell its ack from a refusal.
+    #[cold]
+    pub(super) fn note_acked_value(&mut self, place: TablePosition) {
+        if let Some(id) = self.table.id_at(place)
+            && let Some(keys) = self.keys_mut()
+            && keys.settings.keep != DeduplicationKeep::First
+            && let Some(arrival) = keys.undecided.get_mut(&id)
+        {
+            arrival.may_be_refused = false;
         }
     }
 

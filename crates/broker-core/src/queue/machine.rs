@@ -404,6 +404,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     ) {
         if !matches!(why, RemovalReason::Acked | RemovalReason::AutoAcked) {
             self.forget_key(place);
+        } else if self.has_undecided() {
+            self.note_acked_value(place);
         }
         self.unlink_for_removal(place);
         take_history(&mut self.histories, place);

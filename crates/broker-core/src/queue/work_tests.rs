@@ -238,25 +238,64 @@ fn a_replicated_group_awaits_the_commit_of_a_dead_letter_once() {
     }
 }
 
+/// Returns a follower with two undecided values of one key. The second exceeds the length limit.
+fn follower_over_limit(keep: DeduplicationKeep) -> QueueMachine<u64> {
+    let mut settings = QueueSettings {
+        max_length: Some(1),
+        overflow: Overflow::RejectPublish,
+        ..settings()
+    };
+    let work = Arc::get_mut(settings.work.as_mut().unwrap()).unwrap();
+    work.deduplication.as_mut().unwrap().keep = keep;
+    let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
+    for id in 1..=2 {
+        queue.restore(entry(id));
+        queue.restore_attributes(EntryId(id), &keyed(7), NOW);
+    }
+    queue
+}
+
 #[test]
 fn a_value_that_may_have_been_refused_replaces_none_but_is_replaced() {
     for keep in [DeduplicationKeep::Last, DeduplicationKeep::Update] {
-        let mut settings = QueueSettings {
-            max_length: Some(1),
-            overflow: Overflow::RejectPublish,
-            ..settings()
-        };
-        let work = Arc::get_mut(settings.work.as_mut().unwrap()).unwrap();
-        work.deduplication.as_mut().unwrap().keep = keep;
-        let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
-        for id in 1..=2 {
-            queue.restore(entry(id));
-            queue.restore_attributes(EntryId(id), &keyed(7), NOW);
-        }
+        let mut queue = follower_over_limit(keep);
         queue.catch_up(NOW, &mut Vec::new());
         assert_eq!(queue.counts().ready, 2);
         assert!(publish(&mut queue, entry(3), keyed(7)));
         let order = std::iter::from_fn(|| take(&mut queue, Settlement::Ack));
         assert_eq!(Vec::from_iter(order), [3]);
+    }
+}
+
+#[test]
+fn a_value_that_is_acked_during_the_resync_replaces_the_older_one() {
+    for keep in [DeduplicationKeep::Last, DeduplicationKeep::Update] {
+        for is_replayed in [false, true] {
+            let mut queue = follower_over_limit(keep);
+            let (newer, mut out) = ([EntryId(2)], Vec::new());
+            queue.set_suspended(true);
+            if is_replayed {
+                queue.settle_after_failover(NOW, &newer, Settlement::Ack, |_| false, &mut out);
+            } else {
+                queue.restore_unacked(NOW, CHANNEL, None, &newer);
+                queue.settle(NOW, CHANNEL, &newer, Settlement::Ack, &mut out);
+            }
+            queue.set_suspended(false);
+            queue.catch_up(NOW, &mut out);
+            assert_eq!(queue.counts().messages(), 0);
+        }
+    }
+}
+
+#[test]
+fn the_removal_of_a_refused_value_leaves_the_older_one() {
+    for is_late in [false, true] {
+        let mut queue = follower_over_limit(DeduplicationKeep::Last);
+        if is_late {
+            queue.catch_up(NOW, &mut Vec::new());
+        }
+        assert_eq!(queue.remove_entry(EntryId(2)), Some(2));
+        queue.catch_up(NOW, &mut Vec::new());
+        assert_eq!(take(&mut queue, Settlement::Ack), Some(1));
     }
 }
