@@ -40,14 +40,24 @@ pub(super) struct Carried {
     messages: MessagesByVhost,
 }
 
+/// The values of one queue in a pass. They are packed, because the allocator keeps the memory of a
+/// large pass for each thread that has run one.
+struct QueueRow {
+    id: QueueId,
+    /// The leader, as the source of counters.
+    leader: u32,
+    is_local: bool,
+    /// See [`QueueSample::spans_leaders`].
+    spans_leaders: bool,
+    values: PackedValues<15>,
+}
+
 /// The values of one pass.
 #[derive(Default)]
 pub(super) struct CounterSnapshot {
     is_partial: bool,
     carried: Carried,
-    /// The values are packed, because the allocator keeps the memory of a large pass for each thread
-    /// that has run one. The flag is `QueueSample::spans_leaders`.
-    queues: Vec<(QueueId, QueueLeader, bool, PackedValues<15>)>,
+    queues: Vec<QueueRow>,
     /// The queues whose values are unknown.
     unknown_queues: Vec<QueueId>,
     /// The total time overfull of each queue that has any or is blocking, and whether it is.
@@ -129,8 +139,17 @@ impl CounterSnapshot {
         }
         let mut values = PackedValues::default();
         values.set(&traffic_values(&queue.traffic.into(), &queue.counts));
-        self.queues
-            .push((queue.id, queue.leader, queue.spans_leaders, values));
+        self.queues.push(QueueRow {
+            id: queue.id,
+            leader: match queue.leader {
+                QueueLeader::Local => THIS_NODE,
+                QueueLeader::Remote(node) => node as u32,
+                QueueLeader::Unknown => UNKNOWN_NODE,
+            },
+            is_local: queue.leader == QueueLeader::Local,
+            spans_leaders: queue.spans_leaders,
+            values,
+        });
     }
 
     /// Reads the values of the vhosts and their exchanges, and the totals of the node.
@@ -201,18 +220,20 @@ impl Statistics {
         self.carried = snapshot.carried;
         self.timeline.begin_pass(at_ms);
         let timeline = self.timeline;
-        for (queue, leader, spans_leaders, values) in snapshot.queues {
-            let source = match leader {
-                _ if spans_leaders && !timeline.is_first_pass() => ALL_LEADERS,
-                QueueLeader::Local => THIS_NODE,
+        for row in snapshot.queues {
+            let (queue, values) = (row.id, row.values.get());
+            let source = if row.spans_leaders && !timeline.is_first_pass() {
+                ALL_LEADERS
+            } else if !row.is_local && timeline.is_first_pass() {
                 // At the first pass, the leader's statistics may not have arrived yet.
-                QueueLeader::Remote(node) if !timeline.is_first_pass() => node as u32,
-                QueueLeader::Remote(_) | QueueLeader::Unknown => UNKNOWN_NODE,
+                UNKNOWN_NODE
+            } else {
+                row.leader
             };
             self.queues
-                .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values.get());
+                .sample_from(queue, source, TRAFFIC_COUNTERS, &timeline, values);
             let blocking = snapshot.blocking.get(&queue).copied();
-            self.record_blocking(queue, leader, blocking);
+            self.record_blocking(queue, row.is_local, blocking);
             // Its rates return to zero only with another sample.
             if blocking.is_some() || self.queues.idle_since_ms(&queue).is_none() {
                 self.carried.cursor.revisit(queue);
@@ -226,7 +247,7 @@ impl Statistics {
             self.queues
                 .sample_from(queue, UNKNOWN_NODE, TRAFFIC_COUNTERS, &timeline, values);
             let blocking = snapshot.blocking.get(&queue).copied();
-            self.record_blocking(queue, QueueLeader::Unknown, blocking);
+            self.record_blocking(queue, false, blocking);
             self.gaps.sample(queue, &timeline, [1]);
             self.carried.cursor.revisit(queue);
         }
@@ -266,12 +287,7 @@ impl Statistics {
 
     /// Adds the part of the last interval for which a queue blocked publishers. Only its leader
     /// counts it, so that the nodes' times can be added up.
-    fn record_blocking(
-        &mut self,
-        queue: QueueId,
-        leader: QueueLeader,
-        blocking: Option<(u64, bool)>,
-    ) {
+    fn record_blocking(&mut self, queue: QueueId, is_local: bool, blocking: Option<(u64, bool)>) {
         let last = self.blocked.series(&queue).map(Series::last);
         if last.is_none() && blocking.is_none() {
             return;
@@ -280,7 +296,7 @@ impl Statistics {
         let (overfull_ms, is_blocking) = blocking.unwrap_or_default();
         let interval_ms = self.timeline.interval_ms;
         let blocked_ms = match overfull_ms.saturating_sub(overfull_before_ms) {
-            _ if leader != QueueLeader::Local || self.timeline.is_first_pass() => 0,
+            _ if !is_local || self.timeline.is_first_pass() => 0,
             // The other causes have no clock, so they count for the whole interval.
             0 if is_blocking => interval_ms,
             overfull_ms => overfull_ms.min(interval_ms),
