@@ -26,7 +26,7 @@ pub(super) struct BatchDispatcher<'a, C> {
     pub(super) slots: &'a mut ConsumerSlots,
     pub(super) unacked_slab: &'a mut UnackedSlab,
     pub(super) histories: &'a mut Option<Box<DeliveryHistories>>,
-    pub(super) next_timeout: &'a mut Option<Timestamp>,
+    pub(super) next_timeout: &'a mut Timestamp,
     pub(super) unacked: &'a mut Amount,
     pub(super) kind: QueueKind,
     pub(super) first_new_dead_letter: EntryId,
@@ -212,13 +212,9 @@ pub(super) fn no_ack_delivery<C>(
 /// Moves the queue's next consumer timeout earlier if a delivery that starts at `now` would time
 /// out before it.
 #[inline]
-pub(super) fn update_next_timeout(
-    late_from: &mut Option<Timestamp>,
-    timeout_ms: u64,
-    now: Timestamp,
-) {
+pub(super) fn update_next_timeout(late_from: &mut Timestamp, timeout_ms: u64, now: Timestamp) {
     if timeout_ms != NO_LIMIT {
         let late_at = Timestamp(now.0.saturating_add(timeout_ms));
-        *late_from = Some(late_from.map_or(late_at, |at| at.min(late_at)));
+        *late_from = late_at.min(*late_from);
     }
 }

@@ -11,7 +11,7 @@ use super::dispatch::no_quota;
 use super::effect::{CancelCause, Effect, Effects, TimedOut, TimeoutAction};
 use super::entry::{ChannelId, EntryId};
 use super::handle::ContentHandle;
-use super::machine::QueueMachine;
+use super::machine::{NO_TIMEOUT, QueueMachine};
 use super::message::State;
 use super::ready::Head;
 use super::removal::RemovalReason;
@@ -37,7 +37,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.next_expiry().filter(|_| !self.awaits_reads()),
             delayed,
             dead,
-            self.next_timeout,
+            (self.next_timeout != NO_TIMEOUT).then_some(self.next_timeout),
             self.queue_expires_at(),
             self.work.as_ref().and_then(|work| work.next_deadline()),
         ];
@@ -272,11 +272,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.next_timeout = self.earliest_timeout();
     }
 
-    fn earliest_timeout(&self) -> Option<Timestamp> {
+    fn earliest_timeout(&self) -> Timestamp {
         self.slots
             .iter()
             .filter_map(|(_, lease)| self.oldest_timeout_at(lease))
             .min()
+            .unwrap_or(NO_TIMEOUT)
     }
 
     /// Returns when the slot's oldest delivery times out.
@@ -290,7 +291,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     // rabbitmq: quorum, consumer timeout
     fn requeue_timed_out(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        if self.next_timeout.is_none_or(|at| at > now) {
+        if self.next_timeout > now {
             return;
         }
         let late: Vec<u32> = self

@@ -57,8 +57,8 @@ pub struct QueueMachine<C: ContentHandle> {
     /// The consumers that may become the single active consumer.
     pub(super) candidates: Option<Box<Candidates>>,
     /// The earliest time at which a delivery may time out. Settling does not update it, so it may
-    /// be too early.
-    pub(super) next_timeout: Option<Timestamp>,
+    /// be too early. [`NO_TIMEOUT`] if there is none.
+    pub(super) next_timeout: Timestamp,
     pub(super) last_used: Timestamp,
     pub(super) late_settles: u64,
     /// See `set_byte_credit`.
@@ -82,6 +82,8 @@ pub struct QueueMachine<C: ContentHandle> {
 
 /// An id that no message has.
 pub(super) const NO_DEAD_LETTER: EntryId = EntryId(u64::MAX);
+/// A time that is never reached.
+pub(super) const NO_TIMEOUT: Timestamp = Timestamp(u64::MAX);
 
 impl<C: ContentHandle> QueueMachine<C> {
     /// Creates an empty queue.
@@ -102,7 +104,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             entered: 0,
             active: None,
             candidates: None,
-            next_timeout: None,
+            next_timeout: NO_TIMEOUT,
             last_used: now,
             late_settles: 0,
             byte_credit: super::consumer_slots::NO_LIMIT,

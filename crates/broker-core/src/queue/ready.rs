@@ -237,14 +237,14 @@ pub(super) struct ReadyQueue {
     /// Allocated when the first message is returned.
     returned: Option<Box<ReturnedFifo>>,
     /// Highest priority first. There are at most 256, each created on first use.
-    levels: Vec<PriorityLevel>,
+    levels: Box<[PriorityLevel]>,
 }
 
 impl ReadyQueue {
     pub(super) fn new() -> Self {
         Self {
             returned: None,
-            levels: Vec::new(),
+            levels: Box::default(),
         }
     }
 
@@ -272,9 +272,10 @@ impl ReadyQueue {
                 fifo: Fifo::default(),
                 requeued: None,
             };
-            // Most queues have a single level.
-            self.levels.reserve_exact(1);
-            self.levels.insert(at, level);
+            let mut levels = std::mem::take(&mut self.levels).into_vec();
+            levels.reserve_exact(1);
+            levels.insert(at, level);
+            self.levels = levels.into_boxed_slice();
         }
         &mut self.levels[at]
     }

@@ -95,7 +95,8 @@ pub(super) struct MessageTable<C: ContentHandle> {
     live: usize,
     /// Totals of the live messages that are persistent.
     persistent: Amount,
-    last_id: Option<EntryId>,
+    /// One more than the last id that was added, or 0 if there was none.
+    id_end: u64,
     /// The number of the first chunk. This is only a hint: a wrong value makes lookups slower, not
     /// incorrect.
     first_number: u64,
@@ -112,7 +113,7 @@ impl<C: ContentHandle> MessageTable<C> {
             last_found: TablePosition(0),
             live: 0,
             persistent: Amount::default(),
-            last_id: None,
+            id_end: 0,
             first_number: 0,
             burst: 0,
         }
@@ -129,12 +130,12 @@ impl<C: ContentHandle> MessageTable<C> {
 
     /// Returns the greatest id that was ever appended.
     pub(super) fn last_id(&self) -> Option<EntryId> {
-        self.last_id
+        self.id_end.checked_sub(1).map(EntryId)
     }
 
     /// Returns whether this id is greater than all earlier ones, and so may be appended.
     pub(super) fn accepts_id(&self, id: EntryId) -> bool {
-        self.last_id.is_none_or(|last| id > last)
+        id.0 >= self.id_end
     }
 
     /// Appends messages with consecutive ids. `first_id` must pass `accepts_id`. Returns the first
@@ -164,7 +165,7 @@ impl<C: ContentHandle> MessageTable<C> {
             let chunk = self.chunks.back_mut();
             chunk.expect("one is open").extend(id, counted);
             self.next = place.plus(count as u64);
-            self.last_id = Some(EntryId(id.0 + (count as u64 - 1)));
+            self.id_end = id.0.saturating_add(count as u64);
             self.live += count;
             if self.next.slot() == 0 {
                 self.on_chunk_full();
@@ -210,7 +211,7 @@ impl<C: ContentHandle> MessageTable<C> {
             self.chunks.clear();
         }
         self.next = place.plus(CHUNK_LEN);
-        self.last_id = rows.last().map(|last| last.id);
+        self.id_end = rows.last().map_or(0, |last| last.id.0.saturating_add(1));
         self.live += CHUNK_LEN as usize;
         if persistent {
             self.persistent.add_all(amount);

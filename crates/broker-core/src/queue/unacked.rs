@@ -66,7 +66,7 @@ impl UnackedList {
 pub(super) struct UnackedSlab {
     entries: Vec<UnackedDelivery>,
     free: u32,
-    live: usize,
+    live: u32,
 }
 
 impl UnackedSlab {
@@ -177,7 +177,7 @@ impl UnackedSlab {
 
     /// Returns whether most of the slab is free, so that `compact` is worthwhile.
     pub(super) fn is_sparse(&self) -> bool {
-        self.entries.len() > KEPT_ENTRIES && self.live * 4 < self.entries.len()
+        self.entries.len() > KEPT_ENTRIES && self.live as usize * 4 < self.entries.len()
     }
 
     /// Rebuilds the slab without gaps, to free memory. Calls `moved` with the new index of each
@@ -188,7 +188,7 @@ impl UnackedSlab {
         mut moved: impl FnMut(TablePosition, u32),
     ) {
         let mut packed = UnackedSlab {
-            entries: Vec::with_capacity(self.live * 2),
+            entries: Vec::with_capacity(self.live as usize * 2),
             free: NONE,
             live: 0,
         };

@@ -38,6 +38,8 @@ pub(crate) const ENTRY_BYTES: u64 = 64;
 
 /// A message is large if it takes at least the memory limit divided by this.
 const LARGE_MESSAGE_DIVISOR: u64 = 64;
+/// An id that no message has.
+const NO_DEAD_LETTER: EntryId = EntryId(u64::MAX);
 
 /// A meter at whose limit publishers are held, and its current state.
 #[derive(Debug)]
@@ -418,8 +420,8 @@ pub(crate) struct QueueMemory {
     reported_waiting: u64,
     reported_unacked: u64,
     /// The last message that was dead-lettered. A refused message that is dead-lettered appears in
-    /// two effects, and must be subtracted only once.
-    last_dead_letter: Option<EntryId>,
+    /// two effects, and must be subtracted only once. Initially [`NO_DEAD_LETTER`].
+    last_dead_letter: EntryId,
     /// The search hint for `ResidentBatch::shared`.
     next_shared: u32,
     /// The part of `own_bytes` that the indexes of a work queue take, in KiB. It cannot be paged out.
@@ -436,7 +438,7 @@ impl QueueMemory {
             shared_bytes: 0,
             reported_waiting: 0,
             reported_unacked: 0,
-            last_dead_letter: None,
+            last_dead_letter: NO_DEAD_LETTER,
             next_shared: 0,
             index_kib: 0,
         }
@@ -520,14 +522,14 @@ impl QueueMemory {
 
     /// Stops counting a message that has left the queue as a dead letter.
     pub(crate) fn remove_dead_letter(&mut self, id: EntryId, content: &MessageRef) {
-        self.last_dead_letter = Some(id);
+        self.last_dead_letter = id;
         self.remove(content);
     }
 
     /// Stops counting a message that the queue refused, unless it was just dead-lettered.
     /// Returns false if it was.
     pub(crate) fn remove_refused(&mut self, id: EntryId, content: &MessageRef) -> bool {
-        let is_counted = self.last_dead_letter != Some(id);
+        let is_counted = self.last_dead_letter != id;
         if is_counted {
             self.remove(content);
         }
