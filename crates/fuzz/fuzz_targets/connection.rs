@@ -2,7 +2,7 @@
 //! behind. A panic of the connection ends the run; so does a server that stops answering others.
 #![no_main]
 
-#[path = "../script.rs"]
+#[path = "../harnesses/connection.rs"]
 mod script;
 
 use std::io::{Read, Write};

@@ -1,7 +1,7 @@
 //! The property block's reader and editor against arbitrary blocks.
 #![no_main]
 
-#[path = "../checks.rs"]
+#[path = "../harnesses/codec.rs"]
 mod checks;
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::properties(data));

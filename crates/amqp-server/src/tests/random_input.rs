@@ -1,7 +1,7 @@
 //! Tests with random input: no connection panics, every reply is well formed, every connection
 //! ends, and other connections are unaffected.
 
-#[path = "../../fuzz/script.rs"]
+#[path = "../../../fuzz/harnesses/connection.rs"]
 mod script;
 
 use amqp::protocol::AMQPClass;
@@ -71,7 +71,7 @@ fn random_input_does_not_affect_other_connections() {
 fn committed_scripts_get_replies_and_do_not_affect_other_connections() {
     let runtime = Runtime::new().expect("a runtime");
     let fixture = runtime.block_on(TestBroker::new());
-    let dir = format!("{}/fuzz/corpus/connection", env!("CARGO_MANIFEST_DIR"));
+    let dir = format!("{}/../fuzz/corpus/connection", env!("CARGO_MANIFEST_DIR"));
     let mut script_count = 0;
     let mut reply_count = 0;
     for entry in std::fs::read_dir(dir).expect("the folder exists") {

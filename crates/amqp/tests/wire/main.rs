@@ -1,6 +1,6 @@
 //! The codec against real clients' frames, against `amq-protocol`, and against rubbish.
 
-#[path = "../../fuzz/checks.rs"]
+#[path = "../../../fuzz/harnesses/codec.rs"]
 mod checks;
 mod corpus;
 mod frames;

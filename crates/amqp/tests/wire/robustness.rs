@@ -72,7 +72,7 @@ fn the_committed_fuzz_corpus_passes_its_checks() {
         ("table", checks::table),
     ];
     for (name, check) in targets {
-        let folder = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
+        let folder = format!("{}/../fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
         let mut n_inputs = 0;
         for entry in std::fs::read_dir(&folder).expect("the folder exists") {
             check(&std::fs::read(entry.expect("an entry").path()).expect("a file"));
