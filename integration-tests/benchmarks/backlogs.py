@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measure backlogs on a model of a cloud volume: 125 MB/s, 3,000 IOPS and 1 ms. Needs root.
 
-    integration-tests/backlogs.py --broker old=/path/to/sluicemq --broker new=./sluicemq [--nodes 3]
+    integration-tests/benchmarks/backlogs.py --broker old=PATH --broker new=PATH [--nodes 3]
 
 `growing`        Backlogs grow in 5,000 queues, while another queue's consumer keeps up.
 `stalled-read`   The volume stalls while consumers read messages that are not cached.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measure whether the memory of three nodes stays level while objects come and go.
 
-    integration-tests/churn.py --broker sluicemq=target/release/sluicemq [--rounds N] [--rate N]
+    integration-tests/benchmarks/churn.py --broker new=PATH [--rounds N] [--rate N]
 
 A round has two connections, an exchange, and an exclusive, an auto-delete and a quorum queue, each
 with a binding, a consumer and a message. Some rounds add a direct reply, a virtual host with a user

@@ -5,7 +5,7 @@
 queue's leader and through a follower. `neighbour` connects them directly, and publishes small
 messages alone and beside a queue that gets large ones. Rounds alternate between the brokers.
 
-    integration-tests/cluster_latency.py --broker old=/path/to/sluicemq --broker new=./sluicemq
+    integration-tests/benchmarks/cluster_latency.py --broker old=PATH --broker new=PATH
 """
 
 import argparse

@@ -9,7 +9,7 @@ A round starts the three nodes at once, publishes through each of them to a samp
 covers every replica group, and kills them again when all of that is confirmed. Rounds alternate
 between the brokers and reuse the data.
 
-    integration-tests/many_queues.py --broker old=/path/to/sluicemq --broker new=./sluicemq
+    integration-tests/benchmarks/many_queues.py --broker old=PATH --broker new=PATH
 
 With --keep DIR, DIR/NAME keeps the data for later runs, and each node's last log and command line.
 """

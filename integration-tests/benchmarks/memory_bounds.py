@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measure the memory that clients can make a node hold, and what its limits cost healthy clients.
 
-    integration-tests/memory_bounds.py --broker old=/path/to/sluicemq --broker new=./sluicemq
+    integration-tests/benchmarks/memory_bounds.py --broker old=PATH --broker new=PATH
 
 The watermark is 128 MiB unless stated. Beside each load, another virtual host waits for confirms.
 
@@ -217,7 +217,7 @@ def main() -> None:
     parser.add_argument("--only", choices=SCENARIOS, action="append")
     parser.add_argument("--seconds", type=int, default=25, help="of each load (default: 25)")
     parser.add_argument("--factor", type=int, default=10, help="between two sizes (default: 10)")
-    python = Path(__file__).parent / ".tools/venv/bin/python"
+    python = Path(__file__).resolve().parents[1] / ".tools/venv/bin/python"
     parser.add_argument("--python", default=python, help="an interpreter that has pika")
     options = command.parse_options(parser)
     if options.seconds < 1 or options.factor <= 1:

@@ -5,7 +5,7 @@ Each round fills a queue with sluicemq-perf, defines a shovel that deletes itsel
 messages, and times it. The queues shovel-rate.in and shovel-rate.out in the vhost / are deleted
 before and after each round.
 
-    integration-tests/shovel_rate.py --http http://localhost:15672 --uri amqp://localhost:5672
+    integration-tests/benchmarks/shovel_rate.py --http http://HOST:15672 --uri amqp://HOST:5672
 """
 
 import argparse

@@ -5,7 +5,7 @@
 125 MB/s under a light load. Both need root. `returning` counts what a node is sent when it has
 missed a few messages beside a large backlog.
 
-    integration-tests/slow_volumes.py --broker old=/path/to/sluicemq --broker new=./sluicemq
+    integration-tests/benchmarks/slow_volumes.py --broker old=PATH --broker new=PATH
 """
 
 import argparse

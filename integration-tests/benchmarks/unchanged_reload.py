@@ -4,7 +4,7 @@
 One node reads a file of version 2 with 2,500 policies and 5,000 queues, and another a file with a
 tenth of both. Each round reloads both over HTTP.
 
-    integration-tests/unchanged_reload.py --broker new=target/release/sluicemq
+    integration-tests/benchmarks/unchanged_reload.py --broker new=target/release/sluicemq
 """
 
 import argparse

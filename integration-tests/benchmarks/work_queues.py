@@ -5,7 +5,7 @@ The first part runs the load of the scenario `app` on plain queues, with 100,000
 million remembered keys, in alternating rounds. The second gives a queue 100,000 and a million
 messages, and measures its memory after a restart, when their bodies are on disk.
 
-    integration-tests/work_queues.py --broker new=target/release/sluicemq
+    integration-tests/benchmarks/work_queues.py --broker new=target/release/sluicemq
 
 sluicemq-perf must be in the broker's directory.
 """

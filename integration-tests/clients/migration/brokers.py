@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 
 import pika
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "docs"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "docs"))
 from broker import BINARIES, ENVIRONMENT, run, running_broker, wait_until  # noqa: E402
 
 __all__ = ["Node", "migrate", "new_broker", "old_broker", "restore", "sluicectl", "wait_until"]

@@ -30,7 +30,7 @@ from installation import (
 
 UNSHARE = "unshare --mount --propagation=private --net --pid --fork --kill-child".split()
 EXIT_SKIPPED = 77
-INSTALL_LOCK = Path(__file__).resolve().parent.parent / ".tools/installing"
+INSTALL_LOCK = Path(__file__).resolve().parents[2] / ".tools/installing"
 CONFIGURATION = "/etc/sluicemq/broker.yaml"
 DATA = "/var/lib/sluicemq"
 UNIT = "/usr/lib/systemd/system/sluicemq.service"
@@ -207,7 +207,7 @@ def check_root_needs_no_password(system):
 
 def main(package, scratch):
     # Outside the namespaces, the mounts would change the real system.
-    assert os.getpid() == 1, "run this through integration-tests/packaging/test"
+    assert os.getpid() == 1, "run this through integration-tests/release/packaging/test"
     os.umask(0o022)
     system = System(scratch)
     if not system.mount():

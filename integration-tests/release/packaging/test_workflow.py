@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 LOGIN = {"IMAGE": "registry.example.com/mq", "REGISTRY_USER": "ci", "REGISTRY_PASSWORD": "s3cret"}
 
 

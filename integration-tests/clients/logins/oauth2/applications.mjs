@@ -1,8 +1,8 @@
 // Applications that log in with the provider's tokens, while its keys change and while it is down.
 
 import assert from 'node:assert/strict';
-import { eventually } from '../../pages/broker.mjs';
-import { amqp } from '../../pages/packages.mjs';
+import { eventually } from '../../../pages/broker.mjs';
+import { amqp } from '../../../pages/packages.mjs';
 
 /** @import { Context, Test } from './main.mjs' */
 

@@ -6,15 +6,15 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { startBroker } from '../../pages/broker.mjs';
-import { findChromium } from '../../pages/operator.mjs';
+import { startBroker } from '../../../pages/broker.mjs';
+import { findChromium } from '../../../pages/operator.mjs';
 import * as applications from './applications.mjs';
 import { AUDIENCE, UI_CLIENT, UI_SCOPES, startProvider } from './provider.mjs';
 import * as webUi from './web-ui.mjs';
 
 /**
  * @typedef {object} Context
- * @property {import('../../pages/broker.mjs').Broker} broker
+ * @property {import('../../../pages/broker.mjs').Broker} broker
  * @property {import('./provider.mjs').TestProvider} provider
  *
  * @typedef {(context: Context) => Promise<void>} Test

@@ -11,7 +11,7 @@ import { json, text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
 
 // The package is installed below .tools, where a plain import does not look.
-const tools = createRequire(new URL('../../.tools/oauth2/', import.meta.url));
+const tools = createRequire(new URL('../../../.tools/oauth2/', import.meta.url));
 const { Provider } = await import(pathToFileURL(tools.resolve('oidc-provider')).href);
 
 export const AUDIENCE = 'sluicemq';

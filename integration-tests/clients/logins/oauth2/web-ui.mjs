@@ -1,9 +1,9 @@
 // Single sign-on to the web UI, in Chromium.
 
 import assert from 'node:assert/strict';
-import { TIMEOUT_MS, eventually } from '../../pages/broker.mjs';
-import { findChromium } from '../../pages/operator.mjs';
-import { playwright } from '../../pages/packages.mjs';
+import { TIMEOUT_MS, eventually } from '../../../pages/broker.mjs';
+import { findChromium } from '../../../pages/operator.mjs';
+import { playwright } from '../../../pages/packages.mjs';
 import { UI_CLIENT } from './provider.mjs';
 
 /** @import { Context, Test } from './main.mjs' */
