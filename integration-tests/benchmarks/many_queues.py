@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measure three nodes with many quorum queues: how they grow, idle, and restart.
+"""Measure three nodes with many quorum queues: how they grow, idle, restart and fail over.
 
 Each broker gets a cluster on loopback. Many connections declare the queues, and publish to each
 right after declaring it, while refusals, nacks and elections are counted. The cluster is then
@@ -9,6 +9,9 @@ A round starts the three nodes at once, publishes through each of them to a samp
 covers every replica group, and kills them again when all of that is confirmed. Rounds alternate
 between the brokers and reuse the data.
 
+After the rounds, one node is made the leader of every replica group and killed. The failover lasts
+until a message that is published through the second node is confirmed, and delivered on the third.
+
     integration-tests/benchmarks/many_queues.py --broker old=PATH --broker new=PATH
 
 With --keep DIR, DIR/NAME keeps the data for later runs, and each node's last log and command line.
@@ -16,6 +19,7 @@ With --keep DIR, DIR/NAME keeps the data for later runs, and each node's last lo
 
 import argparse
 import asyncio
+import contextlib
 import json
 import statistics
 import time
@@ -23,9 +27,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import astuple, dataclass
 from pathlib import Path
 
-from benchmark_kit import BenchmarkError, command
-from benchmark_kit.client import RefusedError, connected
-from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, running
+from benchmark_kit import RETRY_SECONDS, BenchmarkError, command
+from benchmark_kit.client import BASIC_CONSUME, Client, RefusedError, connected, subscription
+from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, leader_index, running
 
 # A connection declares one queue at a time, and so does an import of definitions.
 DECLARING_CONNECTIONS = 600
@@ -47,6 +51,20 @@ def queue_names(queues: Sequence[int]) -> list[str]:
 def elections(nodes: Sequence[Node]) -> int:
     """Return the number of elections that were no transfer of the leadership."""
     return sum(node.log.read_text(errors="replace").count("starting an election") for node in nodes)
+
+
+async def move_leaders_to_first_node(nodes: Sequence[Node], queues: Sequence[str]) -> None:
+    target = json.dumps({"node": "rabbit-1@127.0.0.1"})
+    while elsewhere := [queue for queue in queues if await leader_index(nodes[0], queue) != 0]:
+        path = f"/api/queues/quorum/%2F/{elsewhere[0]}/leader"
+        await nodes[0].request("POST", "management", path, target)
+        await asyncio.sleep(RETRY_SECONDS)
+
+
+async def time_delivery(queue: str, publisher: Client, consumer: Client, since: float) -> float:
+    await publisher.publish([queue])
+    await consumer.take()
+    return time.monotonic() - since
 
 
 @dataclass(frozen=True)
@@ -107,8 +125,9 @@ class Cluster:
                 try:
                     async with connected(port) as client:
                         while queue is not None:
-                            await client.declare(*queue_names([queue]))
-                            rejected = await client.publish(queue_names([queue]) * self.messages)
+                            [name] = queue_names([queue])
+                            await client.declare(name)
+                            rejected = await client.publish([name] * self.messages)
                             nacks += rejected
                             longest = max(longest, time.monotonic() - since)
                             queue, since = next(queues, None), time.monotonic()
@@ -170,6 +189,33 @@ class Cluster:
                 peak_mib=max(node.memory_mib("VmHWM") for node in nodes),
             )
 
+    async def fail_over(self) -> None:
+        # These queues are empty, so every delivery is of a message from after the kill.
+        queues = [f"failover.{number}" for number in range(CONSECUTIVE_QUEUES)]
+        async with (
+            running(self.program, self.directory, self.ports) as nodes,
+            contextlib.AsyncExitStack() as stack,
+        ):
+            ports = await amqp_ports(nodes)
+            clients = []
+            for queue in queues:
+                publisher = await stack.enter_async_context(connected(ports[1]))
+                consumer = await stack.enter_async_context(connected(ports[2]))
+                await consumer.declare(queue)
+                await consumer.request(BASIC_CONSUME, subscription(queue))
+                clients.append((queue, publisher, consumer))
+            await asyncio.sleep(SETTLING_SECONDS)
+            await move_leaders_to_first_node(nodes, queues)
+            nodes[0].process.kill()
+            killed = time.monotonic()
+            seconds = await asyncio.gather(*(time_delivery(*each, killed) for each in clients))
+            self.report(
+                f"failover: first delivery after {min(seconds):.2f} s, "
+                f"all groups after {max(seconds):.2f} s"
+            )
+            for queue in queues:
+                await nodes[1].delete(f"queues/%2F/{queue}")
+
 
 def print_medians(rounds: dict[str, list[Restart]]) -> None:
     medians = {
@@ -199,6 +245,8 @@ async def compare(options: argparse.Namespace, root: Path) -> None:
             print(f"{name}, round {number}: {rounds[name][-1]}", flush=True)
     if options.rounds:
         print_medians(rounds)
+        for cluster in clusters.values():
+            await asyncio.wait_for(cluster.fail_over(), options.timeout)
 
 
 def main() -> None:

@@ -529,23 +529,6 @@ impl BrokerProcess {
             .expect("The kernel reports VmRSS of a running process.")
     }
 
-    /// CPU time that the process has used.
-    #[track_caller]
-    pub fn cpu_time(&self) -> Duration {
-        let path = format!("/proc/{}/stat", self.running().child.id());
-        let stat = fs::read_to_string(&path).expect("The broker must still run.");
-        // Skip the name, which may contain spaces. User and system time are fields 14 and 15.
-        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
-        let fields: Vec<&str> = fields.split_whitespace().collect();
-        let ticks = |place: usize| -> u64 {
-            let field = fields.get(place).and_then(|field| field.parse().ok());
-            field.expect("The kernel reports the times of a running process.")
-        };
-        Duration::from_millis(
-            (ticks(11) + ticks(12)) * 1000 / rustix::param::clock_ticks_per_second(),
-        )
-    }
-
     /// Its data directory.
     pub fn data_dir(&self) -> &Path {
         self.data_dir.path()
