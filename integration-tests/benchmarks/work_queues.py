@@ -48,17 +48,15 @@ async def running(program: Path, data: Path, *options: str) -> AsyncIterator[Nod
     listeners = [
         f"--set=listeners.{name}=127.0.0.1:0" for name in ("amqp", "management", "metrics")
     ]
-    log = data.with_suffix(".log")
-    with log.open("wb") as out:
-        words = [f"--data-dir={data}", *listeners, *options]
-        process = await asyncio.create_subprocess_exec(program, *words, stdout=out, stderr=out)
+    words = [str(program), f"--data-dir={data}", *listeners, *options]
+    node = Node(words, data.with_suffix(".log"))
+    await node.start()
     try:
-        node = Node(process, log)
         await node.wait_until_ready()
         yield node
     finally:
-        process.terminate()
-        await process.wait()
+        node.process.terminate()
+        await node.process.wait()
 
 
 async def perf(program: Path, node: Node, arguments: object, flags: str, *more: str) -> Any:

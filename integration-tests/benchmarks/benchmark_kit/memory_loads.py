@@ -140,6 +140,7 @@ class Workers:
         arguments = (str(node.listeners["amqp"]), tenant.vhost, self.acks)
         worker = await asyncio.create_subprocess_exec(*program, *arguments, stdin=PIPE, stdout=PIPE)
         try:
+            assert worker.stdout
             if await worker.stdout.readline() != b"started\n":
                 raise BenchmarkError(f"{program[1]} failed to start; install its client library")
             yield worker
@@ -153,9 +154,11 @@ class Workers:
         await tenant.fill("tasks", "quorum", messages, 500_000)
         done: Counter[int] = Counter()
         disconnections = 0
+        last_task: float
 
         async def follow(worker: Process) -> None:
             nonlocal disconnections, last_task
+            assert worker.stdin and worker.stdout
             worker.stdin.write(f"{busy_until}\n".encode())
             async for line in worker.stdout:
                 if line == b"disconnected\n":
