@@ -1,5 +1,5 @@
 //! A rolling upgrade from the previous release under load, by the steps of `docs/reference/upgrading.md`.
-//! `integration-tests/upgrade/run` builds that release and runs the test.
+//! `integration-tests/release/upgrade/run` builds that release and runs the test.
 
 mod snapshots;
 mod work_queues;
@@ -366,7 +366,7 @@ fn previous_binary() -> Option<PathBuf> {
 }
 
 #[test]
-#[ignore = "needs the previous release; run integration-tests/upgrade/run"]
+#[ignore = "needs the previous release; run integration-tests/release/upgrade/run"]
 fn three_nodes_are_upgraded_one_by_one_under_load() {
     let Some(previous_binary) = previous_binary() else {
         return;

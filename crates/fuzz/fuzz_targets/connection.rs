@@ -17,7 +17,7 @@ use auth::{
     AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
 };
 use broker::{Broker, BrokerOptions};
-use broker_core::metadata::beginning;
+use broker_core::metadata::initial_changes;
 use broker_core::{UserName, VhostName};
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -68,7 +68,7 @@ async fn serve(data: &std::path::Path) -> SocketAddr {
         .await
         .expect("a broker");
     let (user, vhost) = (UserName::new("guest"), VhostName::new("/"));
-    for change in beginning(&vhost, &user, "".into(), "".into()) {
+    for change in initial_changes(&vhost, &user, "".into(), "".into()) {
         broker.apply(&change).await.expect("a fresh broker");
     }
     let authenticator = Authenticator::new(AuthPolicy::default(), Arc::new(OnlyGuest));

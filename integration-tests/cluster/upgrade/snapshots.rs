@@ -22,7 +22,7 @@ fn lead(cluster: &Cluster, node: u64) {
 }
 
 #[test]
-#[ignore = "needs the previous release; run integration-tests/upgrade/run"]
+#[ignore = "needs the previous release; run integration-tests/release/upgrade/run"]
 fn each_release_catches_up_from_a_snapshot_of_the_other() {
     let Some(previous_binary) = previous_binary() else {
         return;
