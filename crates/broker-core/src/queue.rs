@@ -30,16 +30,12 @@
 //! The module `work` describes scheduled messages, deduplication, groups and delivery rates.
 
 mod absent;
-mod ack_latency;
 mod batch_delivery;
 mod consumer;
-mod consumer_lifecycle;
-mod consumer_slots;
 mod controls;
 mod counts;
 mod dead_letters;
 mod deadline;
-mod deduplication;
 mod delayed;
 mod delivery_history;
 mod dispatch;
@@ -47,52 +43,25 @@ mod effect;
 mod enqueue;
 mod entry;
 mod expiry_heap;
-mod groups;
 mod handle;
-mod key_index;
 mod limits;
 mod lost_deliveries;
 mod machine;
 mod message;
-mod position_map;
 mod ready;
 mod recovery;
-mod remembered_keys;
 mod removal;
-mod replacement;
 mod requeued;
-mod round_robin;
 mod rules;
-mod scheduled;
-mod scheduled_moves;
 mod settle;
-mod single_active;
 mod source_limit;
-mod superseded;
 mod table;
-mod token_bucket;
 mod unacked;
-mod uncommitted_acks;
 mod unread_dead_letters;
 mod work;
-mod work_dispatch;
-mod work_enqueue;
-mod work_notes;
-mod work_records;
-mod work_view;
 
 #[cfg(test)]
-mod batch_tests;
-#[cfg(test)]
-mod load_tests;
-#[cfg(test)]
-mod memory_tests;
-#[cfg(test)]
-mod scenarios;
-#[cfg(test)]
-mod script;
-#[cfg(test)]
-mod work_tests;
+mod tests;
 
 pub use absent::ABSENT;
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
@@ -108,9 +77,9 @@ pub use handle::{ContentHandle, PackedHandle};
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
 pub use source_limit::SourceLimit;
-pub use work_notes::WorkNote;
-pub use work_records::{KeyDecisions, UndecidedKey, WorkRecord};
-pub use work_view::{GroupCounts, WorkCounts};
+pub use work::notes::WorkNote;
+pub use work::records::{KeyDecisions, UndecidedKey, WorkRecord};
+pub use work::view::{GroupCounts, WorkCounts};
 
 pub use crate::dead_letter::{
     ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX,

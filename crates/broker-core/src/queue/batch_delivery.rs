@@ -4,7 +4,8 @@
 //! totals. The caller, `dispatch`, does that and decides which messages are next.
 
 use super::Pause;
-use super::consumer_slots::{ConsumerSlots, NO_LIMIT};
+use super::consumer::round_robin::RoundRobin;
+use super::consumer::slots::{ConsumerSlots, NO_LIMIT};
 use super::counts::Amount;
 use super::delivery_history::DeliveryHistories;
 use super::dispatch::{DispatchStep, Offer};
@@ -13,7 +14,6 @@ use super::entry::{ChannelId, ConsumerId, EntryId};
 use super::handle::ContentHandle;
 use super::machine::take_history;
 use super::message::{Message, State};
-use super::round_robin::RoundRobin;
 use super::table::{RangeCursor, TablePosition};
 use super::unacked::UnackedSlab;
 use crate::push_in_place;

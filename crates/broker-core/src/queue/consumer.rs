@@ -1,4 +1,11 @@
 //! A queue's view of a consumer: its options, its state and the reasons for which it is paused.
+//! The submodules add and remove consumers, and choose the one for the next message.
+
+pub(super) mod ack_latency;
+mod lifecycle;
+pub(super) mod round_robin;
+pub(super) mod single_active;
+pub(super) mod slots;
 
 use std::ops::{BitOr, BitOrAssign};
 

@@ -2,7 +2,7 @@
 //! the pause of all deliveries.
 
 use super::consumer::Pause;
-use super::consumer_slots::SlotRole;
+use super::consumer::slots::SlotRole;
 use super::effect::QueueError;
 use super::entry::ConsumerId;
 use super::handle::ContentHandle;

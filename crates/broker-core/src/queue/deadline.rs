@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
+use super::consumer::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::dispatch::no_quota;
 use super::effect::{CancelCause, Effect, Effects, TimedOut, TimeoutAction};
 use super::entry::{ChannelId, EntryId};

@@ -1,10 +1,10 @@
 //! Delivering messages: round robin to consumers, or to a channel that calls `basic.get`.
 
-use super::ack_latency::AckLatency;
 use super::batch_delivery::{
     BatchDispatcher, manual_ack_delivery, no_ack_delivery, update_next_timeout,
 };
-use super::consumer_slots::{ConsumerSlot, NO_LIMIT, SlotRole};
+use super::consumer::ack_latency::AckLatency;
+use super::consumer::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::counts::Amount;
 use super::effect::{Effects, FetchedMessage, QueueError};
 use super::entry::{ChannelId, ConsumerId, EntryId};

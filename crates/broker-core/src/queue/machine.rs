@@ -5,7 +5,9 @@
 //! totals consistent. Only the batched paths for deliveries and acks make the same updates
 //! themselves. The rules that decide on a transition are in the sibling modules.
 
-use super::consumer_slots::ConsumerSlots;
+use super::consumer::round_robin::RoundRobin;
+use super::consumer::single_active::Candidates;
+use super::consumer::slots::ConsumerSlots;
 use super::counts::{Amount, Amounts};
 use super::dead_letters::PendingDeadLetters;
 use super::delayed::DelayQueue;
@@ -18,9 +20,7 @@ use super::handle::ContentHandle;
 use super::message::{Message, State};
 use super::ready::ReadyQueue;
 use super::removal::RemovalReason;
-use super::round_robin::RoundRobin;
 use super::rules::{DeadLetterMode, QueueRules};
-use super::single_active::Candidates;
 use super::table::{MessageTable, TablePosition};
 use super::unacked::UnackedSlab;
 use super::work::WorkState;
@@ -107,7 +107,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             next_timeout: NO_TIMEOUT,
             last_used: now,
             late_settles: 0,
-            byte_credit: super::consumer_slots::NO_LIMIT,
+            byte_credit: super::consumer::slots::NO_LIMIT,
             trimming: false,
             is_suspended: false,
             holds_back: false,

@@ -11,7 +11,7 @@ use crate::settings::{
 use crate::time::{Millis, Timestamp};
 
 use super::consumer::Pause;
-use super::consumer_slots::NO_LIMIT;
+use super::consumer::slots::NO_LIMIT;
 use super::entry::EntryId;
 use super::{QUORUM_PRIORITY_DEFAULT, QUORUM_PRIORITY_MAX};
 use crate::settlement::ReturnCause;

@@ -1,6 +1,7 @@
 //! Settling deliveries: ack, discard and requeue.
 
-use super::consumer_slots::ConsumerSlots;
+use super::consumer::round_robin::RoundRobin;
+use super::consumer::slots::ConsumerSlots;
 use super::counts::Amount;
 use super::effect::{Effect, Effects};
 use super::entry::{ChannelId, EntryId};
@@ -8,7 +9,6 @@ use super::handle::ContentHandle;
 use super::machine::{QueueMachine, take_history};
 use super::message::State;
 use super::removal::RemovalReason;
-use super::round_robin::RoundRobin;
 use super::table::TablePosition;
 use super::unacked::UnackedDelivery;
 use crate::dead_letter::{Attempt, AttemptOutcome, DeathReason};
@@ -78,7 +78,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// skipped, and so are requeues, which need [`Self::requeue_after_failover`].
     ///
     /// `is_other_client` selects the channels that cannot have sent them. Such a channel still works on
-    /// its delivery (see the module `superseded`).
+    /// its delivery (see the module `work::superseded`).
     pub fn settle_after_failover(
         &mut self,
         now: Timestamp,

@@ -2,31 +2,48 @@
 //! limits on deliveries. This module has their state, and keeps it in step with the messages.
 //!
 //! A queue that uses none of them has no [`WorkState`], and pays one branch for each run of messages.
-//! `work_enqueue` and `work_dispatch` have the paths of the others, which handle one message at a
+//! `work::enqueue` and `work::dispatch` have the paths of the others, which handle one message at a
 //! time. The indexes are in `scheduled`, `groups`, `key_index` and `token_bucket`.
+
+mod deduplication;
+mod dispatch;
+mod enqueue;
+mod groups;
+mod key_index;
+pub(super) mod notes;
+mod position_map;
+pub(super) mod records;
+mod remembered_keys;
+mod replacement;
+mod scheduled;
+mod scheduled_moves;
+mod superseded;
+mod token_bucket;
+mod uncommitted_acks;
+pub(super) mod view;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::groups::Groups;
+use self::key_index::KeyIndex;
+use self::notes::WorkNote;
+use self::position_map::PositionMap;
+use self::records::{SavedRecords, WorkRecord};
+use self::scheduled::ScheduledMessages;
+use self::superseded::SupersededDeliveries;
+use self::token_bucket::TokenBucket;
+use self::uncommitted_acks::UncommittedAcks;
 use super::WORK_PER_CALL_MAX;
 use super::counts::Amount;
 use super::effect::Effects;
 use super::entry::EntryId;
-use super::groups::Groups;
 use super::handle::ContentHandle;
-use super::key_index::KeyIndex;
 use super::machine::QueueMachine;
 use super::message::State;
-use super::position_map::PositionMap;
 use super::removal::RemovalReason;
 use super::requeued::Rank;
-use super::scheduled::ScheduledMessages;
-use super::superseded::SupersededDeliveries;
 use super::table::TablePosition;
-use super::token_bucket::TokenBucket;
-use super::uncommitted_acks::UncommittedAcks;
-use super::work_notes::WorkNote;
-use super::work_records::{SavedRecords, WorkRecord};
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Stopwatch, Timestamp};
 use crate::work_queue::remembered_keys_max;

@@ -1,0 +1,8 @@
+//! Tests of the queue state machine as a whole.
+
+mod batch;
+mod load;
+mod memory;
+mod scenarios;
+mod script;
+mod work;

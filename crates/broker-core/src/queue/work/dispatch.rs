@@ -1,0 +1,148 @@
+//! Delivering in a queue with work queue settings: its groups choose the next message, and its rate
+//! and `max-unacked` decide whether that may be delivered now.
+
+use crate::dead_letter::DeathReason;
+use crate::queue::Pause;
+use crate::queue::dispatch::{DispatchStep, NO_END, ONE, Offer};
+use crate::queue::effect::Effects;
+use crate::queue::entry::EntryId;
+use crate::queue::handle::ContentHandle;
+use crate::queue::machine::QueueMachine;
+use crate::queue::table::TablePosition;
+use crate::time::Timestamp;
+
+/// A message is late if more than about this many older ones are ready.
+const LATE_BEHIND_MESSAGES: u64 = 1_024;
+
+impl<C: ContentHandle> QueueMachine<C> {
+    /// Returns the position of the next message to deliver.
+    #[inline]
+    pub(in crate::queue) fn next_position(&self) -> Option<TablePosition> {
+        match self.groups() {
+            None => self.ready.head().map(|head| head.position),
+            Some(groups) => groups.next(),
+        }
+    }
+
+    /// Returns how many deliveries the rate and `max-unacked` allow now.
+    #[inline]
+    pub(in crate::queue) fn allowed_deliveries(&self) -> u64 {
+        let Some(work) = &self.work else {
+            return u64::MAX;
+        };
+        let tokens = work
+            .bucket
+            .as_ref()
+            .map_or(u64::MAX, |bucket| bucket.tokens());
+        let limit = work
+            .settings
+            .as_ref()
+            .and_then(|settings| settings.max_unacked);
+        limit.map_or(tokens, |limit| {
+            tokens.min(limit.saturating_sub(self.amounts.unacked.messages + work.superseded.len()))
+        })
+    }
+
+    /// Returns whether messages are ready, but groups, the rate or `max-unacked` hold all of them back.
+    #[inline]
+    pub fn is_held_by_work_rules(&self) -> bool {
+        self.work.is_some()
+            && self.amounts.ready.messages > 0
+            && (self.allowed_deliveries() == 0 || self.next_position().is_none())
+    }
+
+    /// Returns whether groups deliver this message far ahead of older ones that are still ready.
+    pub fn is_late(&self, id: EntryId) -> bool {
+        if !self.has_groups() || self.amounts.ready.messages <= LATE_BEHIND_MESSAGES {
+            return false;
+        }
+        let oldest = self.ready.heads().map(|head| head.position).min();
+        let bound =
+            oldest.and_then(|oldest| self.table.first_id_near(oldest.plus(LATE_BEHIND_MESSAGES)));
+        bound.is_some_and(|bound| id >= bound)
+    }
+
+    /// Lets this message of a queue with groups be delivered although its id is held back. It replaces
+    /// the message of the last call.
+    pub fn exempt_from_hold_back(&mut self, id: EntryId) {
+        if let Some(work) = &mut self.work {
+            work.exempt = Some(id);
+        }
+    }
+
+    pub(in crate::queue) fn is_exempt(&self, id: EntryId) -> bool {
+        self.work
+            .as_ref()
+            .is_some_and(|work| work.exempt == Some(id))
+    }
+
+    /// Delivers or expires the next message.
+    #[inline(never)]
+    pub(in crate::queue) fn dispatch_work(
+        &mut self,
+        now: Timestamp,
+        out: &mut Effects<C>,
+        may_take: &mut impl FnMut(Offer) -> Pause,
+    ) -> DispatchStep {
+        let next = self.next_position().filter(|_| !self.has_undecided());
+        let next = next.and_then(|place| Some((place, self.table.get(place)?)));
+        let Some((place, message)) = next else {
+            self.set_throttled(now, false);
+            let is_held = self.has_groups() && self.amounts.ready.messages > 0;
+            return if is_held {
+                DispatchStep::NoCredit
+            } else {
+                DispatchStep::Empty
+            };
+        };
+        let (state, level, bytes) = (message.state, message.level, message.bytes);
+        if message.expired(now) {
+            self.dead_letter_or_drop(place, DeathReason::Expired, out);
+            return DispatchStep::Expired;
+        }
+        let is_allowed = self.allowed_deliveries() > 0;
+        let is_throttled = !is_allowed && self.has_waiting_consumer();
+        self.set_throttled(now, is_throttled);
+        if !is_allowed {
+            return DispatchStep::NoCredit;
+        }
+        let origin = self.durable_id(place);
+        let step = self.deliver_from(place, now, (NO_END, ONE), out, may_take);
+        if !matches!(step, DispatchStep::Delivered(_)) {
+            return step;
+        }
+        self.amounts.ready.sub(bytes);
+        self.unlink_ready_position(state, level, place);
+        self.on_served(place);
+        self.on_unlinked(place, state, bytes);
+        match self.table.get(place).map(|message| message.state) {
+            Some(unacked) => self.on_linked(place, unacked),
+            None => {
+                if let Some(id) = origin {
+                    self.keep_records(id, place);
+                }
+                self.on_removed(place, origin);
+            }
+        }
+        step
+    }
+
+    /// Takes a token for a delivery, and ends the turn of the message's group.
+    pub(in crate::queue) fn on_served(&mut self, place: TablePosition) {
+        let Some(work) = &mut self.work else { return };
+        if let Some(bucket) = &mut work.bucket {
+            bucket.take();
+        }
+        if let Some(groups) = &mut work.groups {
+            groups.on_served(place);
+        }
+    }
+
+    fn set_throttled(&mut self, now: Timestamp, is_throttled: bool) {
+        let Some(work) = &mut self.work else { return };
+        work.throttled.set_running(now, is_throttled);
+        if let Some(bucket) = &mut work.bucket {
+            bucket.set_awaited(is_throttled);
+        }
+    }
+}
