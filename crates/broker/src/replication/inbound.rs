@@ -7,8 +7,8 @@ use bytes::Bytes;
 use cluster::{Capability, NodeId, PeerStatus, Service};
 
 use super::Replication;
+use super::protocol::delivery::Delivery;
 use super::protocol::{self, CallResponse, Wire, WireError};
-use super::protocol_delivery::Delivery;
 use super::proxy::held_batches::ReceivedBatch;
 use super::rpc::{Leader, Lifetime};
 use crate::base::clock;

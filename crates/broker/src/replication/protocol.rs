@@ -8,10 +8,15 @@
 //!
 //! Channel and consumer ids are unique in the cluster, because they include the id of their node.
 
+mod convert;
+pub(super) mod delivery;
+pub(super) mod key;
+pub(crate) mod salvage;
 #[cfg(any(test, fuzzing))]
 pub(super) mod samples;
 #[cfg(test)]
 mod tests;
+mod validate;
 
 use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::ChannelId;
@@ -19,6 +24,8 @@ use bytes::Bytes;
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 
+use self::key::WireKey;
+use self::salvage::{SalvageCall, SalvageReply};
 use super::connection_limits::{ConnectionCounts, CountRequest};
 use super::gossip::latency::LatencyReport;
 use super::gossip::queue_balance::WireBalance;
@@ -27,9 +34,6 @@ use super::gossip::shared_settings::SettingValues;
 use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
 use super::membership::group_count::GroupReport;
-use super::protocol_key::WireKey;
-use super::protocol_salvage::{SalvageCall, SalvageReply};
-use super::protocol_validate;
 use super::proxy::stream::{StreamCall, StreamResponse};
 use super::replica_call::{ReplicaCall, ReplicaResponse};
 use crate::engine::backup_source::{BackupReply, BackupStep};
@@ -559,7 +563,5 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Wire> {
     if version != VERSION {
         return None;
     }
-    postcard::from_bytes(rest)
-        .ok()
-        .filter(protocol_validate::is_valid)
+    postcard::from_bytes(rest).ok().filter(validate::is_valid)
 }

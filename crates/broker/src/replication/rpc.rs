@@ -479,7 +479,7 @@ mod tests {
     use super::*;
     use crate::format::routing_key::RoutingKey;
     use crate::replication::protocol::WireMessage;
-    use crate::replication::protocol_key::WireKey;
+    use crate::replication::protocol::key::WireKey;
 
     #[test]
     fn a_fetched_message_is_requeued_only_if_its_caller_has_stopped_waiting() {

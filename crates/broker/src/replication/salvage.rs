@@ -18,8 +18,8 @@ use storage::{LogStreamId, SegmentFiles, StoreId};
 use tokio::task::spawn_blocking;
 
 use super::membership::json_file;
+use super::protocol::salvage::{SalvageCall, SalvageReply};
 use super::protocol::{self, Call, CallResponse, Wire};
-use super::protocol_salvage::{SalvageCall, SalvageReply};
 use super::rpc::{Lifetime, PendingCalls, wait_for};
 use super::{ClusterOptions, Replication};
 use crate::base::data_dir::{DataDir, LOG_ENDS};

@@ -28,7 +28,7 @@ use crate::format::batch::{BatchCommand, BatchCommands, Blob, EntryMeta};
 use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{entry_id, first_id_after};
 use crate::format::message_ref::MessageRef;
-use crate::replication::protocol_salvage::{SalvageCall, SalvageReply};
+use crate::replication::protocol::salvage::{SalvageCall, SalvageReply};
 
 /// The id ranges in which a member may lack messages.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use storage::{LogStreamId, StoreId};
 
 use super::remains::{Remains, record_of, replicated_stream};
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM};
-use crate::replication::protocol_salvage::{SalvageCall, SalvageReply};
+use crate::replication::protocol::salvage::{SalvageCall, SalvageReply};
 use crate::replication::salvage::{LogEnds, SalvageLinks};
 
 /// Why a log or a queue is not recovered yet.

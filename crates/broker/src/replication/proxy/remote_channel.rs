@@ -26,7 +26,7 @@ use crate::engine::Engine;
 use crate::queue::{Deferred, Queue};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
-use crate::replication::protocol_delivery::Delivery;
+use crate::replication::protocol::delivery::Delivery;
 
 /// The remote channels by channel id, each with its node.
 #[derive(Default)]

@@ -16,19 +16,19 @@ const RAW: u8 = 0xFF;
 /// Has the same encoding as a string: a length, then the bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct WireKey(Bytes);
+pub(in crate::replication) struct WireKey(Bytes);
 
 impl WireKey {
-    pub(super) fn of(key: RoutingKey<'_>) -> Self {
+    pub(in crate::replication) fn of(key: RoutingKey<'_>) -> Self {
         Self(encode(key).into_owned().into())
     }
 
-    pub(super) fn key(&self) -> RoutingKey<'_> {
+    pub(in crate::replication) fn key(&self) -> RoutingKey<'_> {
         decode(&self.0)
     }
 }
 
-pub(super) fn encode(key: RoutingKey<'_>) -> Cow<'_, [u8]> {
+pub(in crate::replication) fn encode(key: RoutingKey<'_>) -> Cow<'_, [u8]> {
     let stored = key.stored;
     let is_text = if key.is_escaped {
         stored.first() != Some(&RAW)
@@ -42,7 +42,7 @@ pub(super) fn encode(key: RoutingKey<'_>) -> Cow<'_, [u8]> {
     }
 }
 
-pub(super) fn decode(bytes: &[u8]) -> RoutingKey<'_> {
+pub(in crate::replication) fn decode(bytes: &[u8]) -> RoutingKey<'_> {
     match bytes.strip_prefix(&[RAW]) {
         Some(raw) => RoutingKey::new(raw),
         None => RoutingKey {

@@ -1,4 +1,4 @@
-//! Writes and reads [`Wire::Deliver`](super::protocol::Wire::Deliver) without owning its parts.
+//! Writes and reads [`Wire::Deliver`](super::Wire::Deliver) without owning its parts.
 //!
 //! Deliveries are most of the traffic outside Raft. The bytes are those of the general encoding in
 //! `protocol`, which would allocate and copy each part of the message at both ends.
@@ -6,8 +6,7 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::protocol::VERSION;
-use super::{protocol_key, protocol_validate};
+use super::{VERSION, key, validate};
 use crate::format::message_view::MessageView;
 
 /// The first bytes of a delivery: the version, and the position of its variant in `Wire`.
@@ -20,26 +19,26 @@ const BORROWED_BYTES_MAX: usize = 8 << 10;
 
 /// A delivery to a consumer on another node.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Delivery<'a> {
-    pub(super) consumer: u64,
-    pub(super) entry: u64,
-    pub(super) redelivered: bool,
-    pub(super) message: MessageView<'a>,
+pub(in crate::replication) struct Delivery<'a> {
+    pub(in crate::replication) consumer: u64,
+    pub(in crate::replication) entry: u64,
+    pub(in crate::replication) redelivered: bool,
+    pub(in crate::replication) message: MessageView<'a>,
 }
 
 impl<'a> Delivery<'a> {
     /// Returns at least the size of the encoded delivery.
-    pub(super) fn bytes_max(&self) -> usize {
+    pub(in crate::replication) fn bytes_max(&self) -> usize {
         let message = &self.message;
         let names = message.exchange.len() + message.routing_key.stored.len();
         OVERHEAD_BYTES + names + message.properties.len() + message.body.len()
     }
 
     /// Appends the encoded delivery.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    pub(in crate::replication) fn write(&self, out: &mut Vec<u8>) {
         let message = &self.message;
         put(out, (PREFIX, self.consumer, self.entry, self.redelivered));
-        let key = protocol_key::encode(message.routing_key);
+        let key = key::encode(message.routing_key);
         let exchange = message.exchange.as_bytes();
         for part in [exchange, &key, message.properties, message.body] {
             put(out, part.len());
@@ -48,7 +47,7 @@ impl<'a> Delivery<'a> {
     }
 
     /// Reads a message from another node if it is a small and valid delivery.
-    pub(super) fn read(bytes: &'a Bytes) -> Option<Self> {
+    pub(in crate::replication) fn read(bytes: &'a Bytes) -> Option<Self> {
         if bytes.len() >= BORROWED_BYTES_MAX {
             return None;
         }
@@ -56,7 +55,7 @@ impl<'a> Delivery<'a> {
             postcard::from_bytes(bytes.strip_prefix(&PREFIX)?).ok()?;
         let message = MessageView {
             exchange,
-            routing_key: protocol_key::decode(key),
+            routing_key: key::decode(key),
             properties,
             body,
             owner: bytes,
@@ -67,7 +66,7 @@ impl<'a> Delivery<'a> {
             redelivered,
             message,
         };
-        protocol_validate::is_valid_delivery(entry, &message).then_some(delivery)
+        validate::is_valid_delivery(entry, &message).then_some(delivery)
     }
 }
 

@@ -3,8 +3,8 @@
 use broker_core::queue::{Consumer, DiscardCause, QueueError, ReturnCause, Settlement};
 use bytes::Bytes;
 
-use super::protocol::{WireCause, WireConsumer, WireError, WireMessage, WireSettlement};
-use super::protocol_key::WireKey;
+use super::key::WireKey;
+use super::{WireCause, WireConsumer, WireError, WireMessage, WireSettlement};
 use crate::format::batch::{self, NewMessage};
 use crate::format::message_ref::LoadedBlob;
 use crate::format::message_view::MessageView;
@@ -25,7 +25,7 @@ impl From<&Consumer> for WireConsumer {
 }
 
 impl WireSettlement {
-    pub(super) fn of(how: Settlement) -> Self {
+    pub(in crate::replication) fn of(how: Settlement) -> Self {
         match how {
             Settlement::Ack => Self::Ack,
             Settlement::AutoAck => Self::AutoAck,
@@ -36,7 +36,7 @@ impl WireSettlement {
         }
     }
 
-    pub(super) fn settlement(self) -> Settlement {
+    pub(in crate::replication) fn settlement(self) -> Settlement {
         match self {
             Self::Ack => Settlement::Ack,
             Self::AutoAck => Settlement::AutoAck,
@@ -48,7 +48,7 @@ impl WireSettlement {
 }
 
 impl WireCause {
-    pub(super) fn of(cause: ReturnCause) -> Self {
+    pub(in crate::replication) fn of(cause: ReturnCause) -> Self {
         match cause {
             ReturnCause::Nack => Self::Nack,
             ReturnCause::Reject => Self::Reject,
@@ -60,7 +60,7 @@ impl WireCause {
         }
     }
 
-    pub(super) fn cause(self) -> ReturnCause {
+    pub(in crate::replication) fn cause(self) -> ReturnCause {
         match self {
             Self::Nack => ReturnCause::Nack,
             Self::Reject => ReturnCause::Reject,
@@ -74,7 +74,7 @@ impl WireCause {
 }
 
 impl WireError {
-    pub(super) fn of(error: QueueError) -> Self {
+    pub(in crate::replication) fn of(error: QueueError) -> Self {
         match error {
             QueueError::ExclusiveUse => Self::ExclusiveUse,
             QueueError::SingleActiveConsumerGet => Self::SingleActiveConsumerGet,
@@ -87,7 +87,7 @@ impl WireError {
         }
     }
 
-    pub(super) fn queue_error(self) -> QueueError {
+    pub(in crate::replication) fn queue_error(self) -> QueueError {
         match self {
             Self::ExclusiveUse => QueueError::ExclusiveUse,
             Self::SingleActiveConsumerGet => QueueError::SingleActiveConsumerGet,
@@ -102,7 +102,7 @@ impl WireError {
 }
 
 impl WireMessage {
-    pub(super) fn of(view: &MessageView<'_>) -> Self {
+    pub(in crate::replication) fn of(view: &MessageView<'_>) -> Self {
         Self {
             exchange: view.exchange.to_owned(),
             routing_key: WireKey::of(view.routing_key),
@@ -112,7 +112,7 @@ impl WireMessage {
     }
 
     /// Returns the message in the form used for publishing.
-    pub(super) fn as_new_message(&self) -> NewMessage<'_> {
+    pub(in crate::replication) fn as_new_message(&self) -> NewMessage<'_> {
         NewMessage {
             exchange: &self.exchange,
             routing_key: self.routing_key.key(),
@@ -122,7 +122,7 @@ impl WireMessage {
         }
     }
 
-    pub(super) fn view(&self) -> MessageView<'_> {
+    pub(in crate::replication) fn view(&self) -> MessageView<'_> {
         MessageView {
             exchange: &self.exchange,
             routing_key: self.routing_key.key(),
@@ -132,7 +132,7 @@ impl WireMessage {
         }
     }
 
-    pub(super) fn to_blob(&self) -> LoadedBlob {
+    pub(in crate::replication) fn to_blob(&self) -> LoadedBlob {
         let mut blob = Vec::new();
         batch::put_blob(
             &mut blob,

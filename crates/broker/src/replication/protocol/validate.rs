@@ -3,11 +3,11 @@
 
 use amqp::SHORT_STRING_BYTES_MAX;
 
-use super::NODES_MAX;
-use super::protocol::{Call, CallResponse, KEYS_PER_CALL_MAX, QUEUES_PER_CALL_MAX, Wire};
+use super::{Call, CallResponse, KEYS_PER_CALL_MAX, QUEUES_PER_CALL_MAX, Wire};
 use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
 use crate::format::ids::ENTRY_ID_MAX;
 use crate::format::message_view::MessageView;
+use crate::replication::NODES_MAX;
 
 /// The most messages or bytes that a peer may report for one queue.
 const QUEUE_COUNT_MAX: u64 = 1 << 52;
@@ -112,8 +112,8 @@ mod tests {
     use crate::format::routing_key::RoutingKey;
     use crate::replication::connection_limits::{ConnectionCounts, CountRequest};
     use crate::replication::gossip::tenant_usage::TenantUsage;
+    use crate::replication::protocol::key::WireKey;
     use crate::replication::protocol::{self, WireMessage, WireSettlement};
-    use crate::replication::protocol_key::WireKey;
 
     #[test]
     fn a_message_is_read_only_if_its_values_are_within_their_limits() {
