@@ -160,6 +160,22 @@ pub(super) fn for_change(change: &MetadataChange) -> Option<u32> {
     refused_by_first_release(&wanted.arguments).map(|_| REVISION)
 }
 
+/// Refuses a change that sets one of the policy `keys` before `feature` is enabled.
+fn check_policy_keys(
+    metadata: &Metadata,
+    change: &MetadataChange,
+    feature: Feature,
+    keys: impl IntoIterator<Item = &'static str>,
+) -> Result<(), Refusal> {
+    if !metadata.has_feature(feature)
+        && let Some(key) = keys.into_iter().find(|key| sets_policy_key(change, key))
+    {
+        let what = format!("the policy key '{key}'").into();
+        return Err(Refusal::UpgradeUnfinished { what });
+    }
+    Ok(())
+}
+
 /// Refuses a change, logged as `json`, that the release which logged it has refused.
 pub(super) fn check(
     metadata: &Metadata,
@@ -172,31 +188,16 @@ pub(super) fn check(
         return Err(Refusal::UpgradeUnfinished { what: key.into() });
     }
     let work_keys = setting_table::in_section(Section::Work).map(|setting| setting.key);
-    let mut newest_keys = work_keys.chain(["default-dead-letter-queue"]);
-    if !metadata.has_feature(Feature::MessageAccounting)
-        && let Some(key) = newest_keys.find(|key| sets_policy_key(change, key))
-    {
-        let what = format!("the policy key '{key}'").into();
-        return Err(Refusal::UpgradeUnfinished { what });
-    }
+    let keys = work_keys.chain(["default-dead-letter-queue"]);
+    check_policy_keys(metadata, change, Feature::MessageAccounting, keys)?;
     if !metadata.has_revised_work_queues()
         && !matches!(change, MetadataChange::DeclareQueue(_))
         && let Some(what) = revised_work_setting(change)
     {
         return Err(Refusal::UpgradeUnfinished { what: what.into() });
     }
-    if !metadata.has_feature(Feature::CompatibleDeclarations)
-        && sets_policy_key(change, "member-placement-tag")
-    {
-        let what = "the policy key 'member-placement-tag'".into();
-        return Err(Refusal::UpgradeUnfinished { what });
-    }
-    if !metadata.has_feature(Feature::CompatibleDeclarations)
-        && sets_policy_key(change, "record-acks")
-    {
-        let what = "the policy key 'record-acks'".into();
-        return Err(Refusal::UpgradeUnfinished { what });
-    }
+    let keys = ["member-placement-tag", "record-acks"];
+    check_policy_keys(metadata, change, Feature::CompatibleDeclarations, keys)?;
     if declares_stream(change) && !has_revision(json, REVISION_WITH_STREAMS) {
         let what = "the queue type 'stream'".into();
         return Err(Refusal::UpgradeUnfinished { what });
