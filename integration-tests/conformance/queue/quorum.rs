@@ -94,24 +94,18 @@ fn a_first_delivery_carries_no_counts() {
 fn a_reject_raises_both_counts() {
     conformance(|ctx| {
         let (channel, queue) = with_limit(ctx, 5);
-        for n in 1..=2 {
-            let delivery = channel.get_soon(&queue);
-            channel.send(&basic_reject(delivery.tag, true));
-            let again = channel.get_soon(&queue);
-            assert_eq!(
-                (again.redelivered, counts(&again)),
-                (true, (Some(n), Some(n)))
-            );
-            channel.send(&basic_nack(again.tag, false, true));
-            // A nack raises only x-acquired-count. Get the message again to check and remove it.
-            let last = channel.get_soon(&queue);
-            assert_eq!(counts(&last), (Some(n), Some(n + 1)));
-            channel.ack(&last);
-            channel.put_all(&queue, ["b"]);
-            if n == 1 {
-                return;
-            }
-        }
+        let delivery = channel.get_soon(&queue);
+        channel.send(&basic_reject(delivery.tag, true));
+        let again = channel.get_soon(&queue);
+        assert_eq!(
+            (again.redelivered, counts(&again)),
+            (true, (Some(1), Some(1)))
+        );
+        channel.send(&basic_nack(again.tag, false, true));
+        // A nack raises only x-acquired-count. Get the message again to check and remove it.
+        let last = channel.get_soon(&queue);
+        assert_eq!(counts(&last), (Some(1), Some(2)));
+        channel.ack(&last);
     });
 }
 
