@@ -18,7 +18,7 @@ use broker_core::metadata::{
     ConnectionId, GroupId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
 };
 use broker_core::{Refusal, UserName, VhostName};
-use cluster::{CommitShards, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
+use cluster::{CommitShards, FatalError, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
 
 use crate::base::clock;
 use crate::base::error::OpenError;
@@ -453,9 +453,14 @@ impl Broker {
         self.node.context().close_connections(refusal, |_| true);
     }
 
+    /// Returns why the node has failed, if it has.
+    pub fn fatal_error(&self) -> Option<&FatalError> {
+        self.node.context().failure.reason()
+    }
+
     /// Waits until the node's storage fails, and returns the reason. A failed node accepts no more
     /// work.
-    pub async fn failed(&self) -> String {
+    pub async fn failed(&self) -> FatalError {
         self.node.context().failure.failed().await
     }
 

@@ -58,7 +58,7 @@ mod stream;
 
 pub use admin::backup::{Backup, BackupError};
 pub use admin::convert::{ConvertError, convert_to_cluster};
-pub use base::error::{GROUPS_DIFFER, OpenError};
+pub use base::error::OpenError;
 pub use broker::Broker;
 pub use client::connection_state::{SessionOptions, TlsDetails};
 pub use client::flow::FlowOptions;
@@ -69,7 +69,7 @@ pub use client::outbox::{
 pub use client::outbox_spill::{OutboxSpill, SpilledBlock};
 pub use client::signals::Signal;
 pub use cluster::{
-    DIVERGED, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,
+    FatalError, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,
 };
 pub use engine::apply_pool::ParallelApply;
 pub use format::message_view::MessageView;

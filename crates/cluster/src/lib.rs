@@ -35,15 +35,17 @@ pub use links::{
     NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, StoreIdentity,
     StoredIdentity, TcpNetwork, TcpOptions, TcpTransport, Transport, UniqueId, Unreachable,
 };
-pub use machine::{Abandoned, CommittedEntry, RequestId, Scratch, SnapshotMachine, StateMachine};
+pub use machine::{
+    Abandoned, CommittedEntry, FatalError, RequestId, Scratch, SnapshotMachine, StateMachine,
+};
 #[cfg(any(test, fuzzing))]
 pub use raft::fuzz;
+pub use raft::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog, SpareEntries};
 pub use raft::{
-    DIVERGED, InitialMemberFlag, InspectedFrame, LogDisk, LogDone, LogError, LogObserver,
-    RaftGroup, RaftTimeouts, ReplayedLog, STALE_MESSAGE_TIME_MAX, StartMode, Survey, SurveyResult,
+    InitialMemberFlag, InspectedFrame, LogDisk, LogDone, LogError, LogObserver, RaftGroup,
+    RaftTimeouts, ReplayedLog, STALE_MESSAGE_TIME_MAX, StartMode, Survey, SurveyResult,
     control_stream, single_member_state, voters_in_record, voters_in_state,
 };
-pub use raft::{EntryCopy, LogPosition, LogReport, LogReports, SalvagedLog, SpareEntries};
 pub use solo::SoloGroup;
 pub use staging::{
     BATCH_BYTES, BATCH_COMMANDS, BATCH_LARGE_BYTES, IN_FLIGHT_FULL_MAX, IN_FLIGHT_LARGE, Staging,

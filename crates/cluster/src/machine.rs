@@ -9,6 +9,21 @@ use storage::Position;
 
 use crate::group::NodeId;
 
+/// Why a node has stopped working. The variant decides the exit code and the advice, and its text
+/// gives the details.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum FatalError {
+    /// The leader lacks an entry that this node holds as committed.
+    #[error("the cluster's history has diverged: {0}")]
+    Diverged(String),
+    /// The node runs fewer replica groups than its cluster.
+    #[error("`quorum.groups` differs within the cluster: {0}")]
+    GroupsDiffer(String),
+    /// Any other failure, usually of the storage.
+    #[error("{0}")]
+    Other(String),
+}
+
 /// A committed entry. Every member has the same bytes at its index, and that never changes.
 #[derive(Debug, Clone)]
 pub struct CommittedEntry {
@@ -152,7 +167,7 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Called when the group has stopped on this node because of an error. Only a restart brings it
     /// back.
-    fn fail(&self, _why: &str) {}
+    fn fail(&self, _why: FatalError) {}
 
     /// Returns whether state from outside this log, which applying entries depends on, is out of
     /// date. Applying is then delayed for a limited time. Clients wait while a leader does that.

@@ -84,7 +84,6 @@ mod validation;
 pub use self::bootstrap::{InitialMemberFlag, STALE_MESSAGE_TIME_MAX};
 pub use control::{voters_in_record, voters_in_state};
 pub use conversion::single_member_state;
-pub use divergence::DIVERGED;
 pub use group::RaftGroup;
 pub use inspect::InspectedFrame;
 pub use log::{LogDisk, LogDone, LogObserver, control_stream};

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use auth::FirstUserError;
-use broker::{OpenError, StorageError};
+use broker::{FatalError, OpenError, StorageError};
 use broker_core::Refusal;
 use settings::SettingsError;
 use tls::TlsError;
@@ -199,13 +199,11 @@ pub(crate) enum Failure {
 
 impl Failure {
     /// Classifies the reason that a failed broker reports.
-    pub(crate) fn of_broker(why: String) -> Self {
-        if why.starts_with(broker::DIVERGED) {
-            Self::Diverged(why)
-        } else if why.starts_with(broker::GROUPS_DIFFER) {
-            Self::GroupsDiffer(why)
-        } else {
-            Self::Storage(why)
+    pub(crate) fn of_broker(error: FatalError) -> Self {
+        match error {
+            FatalError::Diverged(_) => Self::Diverged(error.to_string()),
+            FatalError::GroupsDiffer(_) => Self::GroupsDiffer(error.to_string()),
+            FatalError::Other(why) => Self::Storage(why),
         }
     }
 

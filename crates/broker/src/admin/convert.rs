@@ -101,7 +101,7 @@ async fn flush_journal(options: &BrokerOptions) -> Result<Vec<(LogStreamId, u64)
         let node = broker.node();
         tokio::select! {
             flushed = replayed_files_flushed(node) => flushed?,
-            why = broker.failed() => return Err(ConvertError::Failed(why)),
+            why = broker.failed() => return Err(ConvertError::Failed(why.to_string())),
         }
         broker.shutdown().await?;
         if node.engine.journal_index.is_empty() {

@@ -2,17 +2,15 @@
 
 use std::path::PathBuf;
 
+use cluster::FatalError;
 use storage::StorageError;
 
-/// The beginning of the reason why a node stops when it runs fewer groups than its cluster.
-pub const GROUPS_DIFFER: &str = "`quorum.groups` differs within the cluster";
-
 /// Returns the reason why a node stops that runs fewer groups than its cluster uses.
-pub(crate) fn too_few_groups(configured: u32, needed: u32) -> String {
-    format!(
-        "{GROUPS_DIFFER}: it is {configured} on this node, but the cluster uses at least {needed} \
+pub(crate) fn too_few_groups(configured: u32, needed: u32) -> FatalError {
+    FatalError::GroupsDiffer(format!(
+        "it is {configured} on this node, but the cluster uses at least {needed} \
          replica groups; set it to the highest value that any node has"
-    )
+    ))
 }
 
 /// An error during start-up. The node serves no clients.
@@ -105,7 +103,7 @@ pub enum OpenError {
     Identity(#[from] cluster::IdentityError),
     /// The node failed while it waited for its cluster.
     #[error("{0}")]
-    Failed(String),
+    Failed(FatalError),
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),

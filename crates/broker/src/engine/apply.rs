@@ -20,7 +20,7 @@ use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::EntryId;
 use broker_core::{Timestamp, push_in_place};
 use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, ReplicaGroup, Staging, StateMachine};
+use cluster::{Abandoned, CommittedEntry, FatalError, ReplicaGroup, Staging, StateMachine};
 use storage::{LogStreamId, ReplayedRecord};
 
 use super::route::is_persisted;
@@ -157,9 +157,9 @@ impl StateMachine for QueueGroupMachine {
         }
     }
 
-    fn fail(&self, why: &str) {
+    fn fail(&self, why: FatalError) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.context.fail(why);
+            engine.fail(why);
         }
     }
 }

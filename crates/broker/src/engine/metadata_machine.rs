@@ -4,7 +4,7 @@ use std::sync::Weak;
 
 use broker_core::metadata::MetadataEvent;
 use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, StateMachine};
+use cluster::{Abandoned, CommittedEntry, FatalError, StateMachine};
 
 use super::Engine;
 use crate::format::ids::{METADATA_STORE, METADATA_STREAM};
@@ -34,9 +34,9 @@ impl StateMachine for MetadataMachine {
         Bytes::new()
     }
 
-    fn fail(&self, why: &str) {
+    fn fail(&self, why: FatalError) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.context.fail(why);
+            engine.fail(why);
         }
     }
 

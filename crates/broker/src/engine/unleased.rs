@@ -123,10 +123,8 @@ impl Engine {
                 self.save_unleased(&queue);
             }
         }
-        if self.context.failure.has_failed() {
-            return Err(OpenError::Failed(
-                self.context.failure.refusal().to_string(),
-            ));
+        if let Some(why) = self.context.failure.reason() {
+            return Err(OpenError::Failed(why.clone()));
         }
         Ok(())
     }

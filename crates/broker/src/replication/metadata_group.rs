@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use broker_core::metadata::{MetadataChange, MetadataOutcome};
 use broker_core::{Refusal, UserName};
 use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, StateMachine};
+use cluster::{Abandoned, CommittedEntry, FatalError, StateMachine};
 
 use storage::StorageError;
 
@@ -100,7 +100,7 @@ impl StateMachine for ReplicatedMetadata {
         })
     }
 
-    fn fail(&self, why: &str) {
+    fn fail(&self, why: FatalError) {
         self.local.fail(why);
     }
 

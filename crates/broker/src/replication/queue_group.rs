@@ -8,7 +8,7 @@ use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
-use cluster::{Abandoned, CommittedEntry, RaftGroup, RequestId, StateMachine};
+use cluster::{Abandoned, CommittedEntry, FatalError, RaftGroup, RequestId, StateMachine};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use storage::{LogStreamId, ReplayedRecord};
@@ -276,7 +276,7 @@ impl StateMachine for ReplicatedGroup {
             && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
     }
 
-    fn fail(&self, why: &str) {
+    fn fail(&self, why: FatalError) {
         self.local.fail(why);
     }
 

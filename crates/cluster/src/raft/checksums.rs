@@ -13,7 +13,7 @@ use super::append_stream::WINDOW_BYTES;
 use super::shared::GroupState;
 use super::types::Entry;
 use crate::group::NodeId;
-use crate::machine::{SnapshotMachine, StateMachine};
+use crate::machine::{FatalError, SnapshotMachine, StateMachine};
 
 /// How long a group or a request makes no progress before its batches are verified.
 pub(super) const STALL_TIME: Duration = Duration::from_secs(2);
@@ -61,10 +61,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             );
         }
         if batches.iter().any(|batch| is_damaged::<M>(batch)) {
-            self.machine.fail(&format!(
+            self.machine.fail(FatalError::Other(format!(
                 "a batch of stream {} has changed in this node's memory; check the machine",
                 self.replica.stream
-            ));
+            )));
         }
     }
 }

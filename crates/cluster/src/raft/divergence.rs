@@ -16,10 +16,7 @@
 use super::shared::GroupState;
 use super::types::{LogId, Vote};
 use crate::group::NodeId;
-use crate::machine::SnapshotMachine;
-
-/// The prefix of the failure reason when a member stops because of divergence.
-pub const DIVERGED: &str = "the cluster's history has diverged";
+use crate::machine::{FatalError, SnapshotMachine};
 
 /// Whether a log that holds `theirs` cannot hold `committed`. `own` is this member's entry at the
 /// index of `theirs`, unless that is purged.
@@ -47,10 +44,10 @@ impl<M: SnapshotMachine> GroupState<M> {
         if self.replica.log.vote() > Some(vote) || !entries.any(conflicts) {
             return false;
         }
-        self.machine.fail(&format!(
-            "{DIVERGED}: node {} leads stream {} without entry {committed}, which this node holds as committed",
+        self.machine.fail(FatalError::Diverged(format!(
+            "node {} leads stream {} without entry {committed}, which this node holds as committed",
             leader.0, self.replica.stream
-        ));
+        )));
         true
     }
 }

@@ -30,12 +30,10 @@ use super::types::{
     Append, Command, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
     VoteRequest, VoteResponse, leader_id,
 };
-use super::{
-    DIVERGED, LogDisk, LogDone, LogObserver, RaftGroup, RaftTimeouts, ReplayedLog, StartMode,
-};
+use super::{LogDisk, LogDone, LogObserver, RaftGroup, RaftTimeouts, ReplayedLog, StartMode};
 use crate::group::NodeId;
 use crate::links::{Frame, LinkFrameKind, Links, Transport};
-use crate::machine::{Abandoned, CommittedEntry, SnapshotMachine, StateMachine};
+use crate::machine::{Abandoned, CommittedEntry, FatalError, SnapshotMachine, StateMachine};
 
 const STREAM: LogStreamId = LogStreamId(1);
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
@@ -50,7 +48,7 @@ const RECORD_BYTES_MAX: u64 = 100;
 #[derive(Default)]
 struct Environment {
     has_applied: AtomicBool,
-    failure: Mutex<Option<String>>,
+    failure: Mutex<Option<FatalError>>,
     calls: Mutex<HashMap<NodeId, Vec<u64>>>,
 }
 
@@ -64,8 +62,8 @@ impl StateMachine for Environment {
 
     fn abandon(&self, _payload: Bytes, _contexts: Vec<()>, _why: Abandoned) {}
 
-    fn fail(&self, why: &str) {
-        *self.failure.lock() = Some(why.to_owned());
+    fn fail(&self, why: FatalError) {
+        *self.failure.lock() = Some(why);
     }
 }
 
@@ -153,7 +151,7 @@ pub fn run(input: &[u8]) -> bool {
     let environment = Arc::new(Environment::default());
     runtime.block_on(send_steps(&environment, input));
     if let Some(why) = environment.failure.lock().take() {
-        assert!(why.starts_with(DIVERGED), "{why}");
+        assert!(matches!(why, FatalError::Diverged(_)), "{why}");
     }
     environment.has_applied.load(Ordering::Relaxed)
 }

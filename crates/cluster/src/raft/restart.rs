@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::force_new_cluster;
 use super::shared::GroupState;
-use crate::machine::SnapshotMachine;
+use crate::machine::{FatalError, SnapshotMachine};
 
 const STOP_POLL: Duration = Duration::from_millis(5);
 
@@ -25,7 +25,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             let stream = self.replica.stream;
             let why = format!("failed to recover the replica group of stream {stream}: {error}");
             tracing::error!("{why}");
-            self.machine.fail(&why);
+            self.machine.fail(FatalError::Other(why));
         }
     }
 

@@ -19,7 +19,7 @@ use super::proposer;
 use super::replica;
 use super::shared::{AppliedSender, GroupState, Instance};
 use super::types::Raft;
-use crate::machine::SnapshotMachine;
+use crate::machine::{FatalError, SnapshotMachine};
 
 /// How long the leader may take to report the outcome of a forwarded batch, after that of the batch
 /// before it.
@@ -147,6 +147,6 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
             shared.replica.stream
         );
         tracing::error!("{why}");
-        shared.machine.fail(&why);
+        shared.machine.fail(FatalError::Other(why));
     }
 }

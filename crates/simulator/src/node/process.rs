@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bridge::{Bridges, BridgesOptions};
-use broker::{Broker, BrokerOptions, GROUPS_DIFFER};
+use broker::{Broker, BrokerOptions, FatalError};
 use broker_core::Refusal;
 use cluster::Network;
 use tokio::runtime::Handle;
@@ -83,9 +83,14 @@ impl Process {
             let text = format!("node {} failed: {why}", self.number);
             // A start needs free space, and a stop does not wait for it.
             let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
+            // The fatal error must be what ended the process, directly or within a refusal.
+            let fatal = opened.as_ref().ok().and_then(Broker::fatal_error);
+            let groups_differ = fatal.is_some_and(|error| {
+                matches!(error, FatalError::GroupsDiffer(_)) && why.contains(&error.to_string())
+            });
             if opened.is_err() && (was_full || self.disk.is_full())
                 || is_stopping && lacks_space
-                || self.lacks_groups && (why.contains(GROUPS_DIFFER) || opened.is_err())
+                || self.lacks_groups && (groups_differ || opened.is_err())
             {
                 history::note(text);
             } else {
@@ -110,7 +115,7 @@ impl Process {
         self.set_phase(Phase::Serving(broker.clone(), Handle::current()));
         let accepting = amqp_sockets::accept(broker, &*self.network, &self.plan);
         tokio::select! {
-            why = broker.failed() => Err(why),
+            why = broker.failed() => Err(why.to_string()),
             why = follow_maintenance(broker, &self.control) => Err(why),
             why = follow_alarms(broker, &self.control) => Err(why),
             why = accepting, if self.number == REMOTE_NODE => Err(why),

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use broker_core::metadata::{Feature, GroupChange, GroupId, MetadataChange};
-use cluster::{NodeId, ReplicaGroup};
+use cluster::{FatalError, NodeId, ReplicaGroup};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::base::error::{GROUPS_DIFFER, OpenError, too_few_groups};
+use crate::base::error::{OpenError, too_few_groups};
 use crate::engine::Engine;
 use crate::replication::Replication;
 
@@ -142,13 +142,13 @@ impl Replication {
         reports.chain([Some(own)]).collect()
     }
 
-    fn describe_conflict(&self, node: NodeId, groups: u32) -> String {
-        format!(
-            "{GROUPS_DIFFER}: it is {} on this node and {groups} on node {}. The cluster cannot \
+    fn describe_conflict(&self, node: NodeId, groups: u32) -> FatalError {
+        FatalError::GroupsDiffer(format!(
+            "it is {} on this node and {groups} on node {}. The cluster cannot \
              finish its first start or its upgrade like that; set it to the highest value on all \
              nodes",
             self.engine.group_count, node.0
-        )
+        ))
     }
 
     /// The last step of a start. Waits for the first number to be recorded. The metadata must be up
