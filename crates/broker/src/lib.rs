@@ -72,6 +72,7 @@ pub use cluster::{
     FatalError, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,
 };
 pub use engine::apply_pool::ParallelApply;
+pub use engine::backup_source::BackupStepError;
 pub use format::message_view::MessageView;
 pub use format::routing_key::RoutingKey;
 pub use lifecycle::check::{CheckError, DataReport, QueueReport, check_data};

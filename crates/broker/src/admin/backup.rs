@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::engine::backup_source::{BackupReply, BackupStep, NO_ANSWER, STILL_INDEXING};
+use crate::engine::backup_source::{BackupReply, BackupStep, BackupStepError};
 use crate::format::backup_archive::{self, BackupDescription};
 use crate::session::node::Node;
 
@@ -57,7 +57,7 @@ pub enum BackupError {
         /// The node's name.
         node: String,
         /// The cause, and what to do next.
-        why: String,
+        why: BackupStepError,
     },
 }
 
@@ -209,8 +209,15 @@ impl Backup {
             .iter()
             .map(|number| run_step(&self.node, *number, self.id, BackupStep::KeepAlive));
         let mut errors = join_all(steps).await.into_iter().filter_map(Result::err);
-        let silent = errors
-            .find(|error| matches!(error, BackupError::Failed { why, .. } if why == NO_ANSWER));
+        let silent = errors.find(|error| {
+            matches!(
+                error,
+                BackupError::Failed {
+                    why: BackupStepError::NoAnswer,
+                    ..
+                }
+            )
+        });
         silent.map_or(Ok(()), Err)
     }
 
@@ -221,7 +228,7 @@ impl Backup {
         loop {
             match self.run_on_all(BackupStep::Pause).await {
                 Err(BackupError::Failed { why, .. })
-                    if why == STILL_INDEXING && Instant::now() < deadline => {}
+                    if why == BackupStepError::StillIndexing && Instant::now() < deadline => {}
                 paused => return paused.map(drop),
             }
             // This fails on the nodes that have not paused.

@@ -26,15 +26,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(2_500);
 const PEER_POLL: Duration = Duration::from_millis(50);
 /// The longest time between two steps while the files are read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// The reply to `Pause` until the queues are loaded. The storage does not know where a segment ends
-/// until it has been indexed. The coordinator recognises the text, which all releases use.
-pub(crate) const STILL_INDEXING: &str =
-    "it is still indexing its queues after a start; try again shortly";
 /// The reply to `Pause` while confirmed messages are only in a file that a backup does not include.
 const HAS_DEAD_LETTER_FILE: &str = "it is still moving the messages of a deleted queue to the default \
     dead-letter queue; try again shortly, and read its log if this lasts";
-/// Why a step failed on a node that sent no reply.
-pub(crate) const NO_ANSWER: &str = "it did not answer; check that it runs, and try again";
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// A request from the backup's coordinator to a node. Part of the link protocol.
@@ -58,7 +52,33 @@ pub(crate) enum BackupReply {
     Chunk(Bytes),
 }
 
-type ReplyTo = oneshot::Sender<Result<BackupReply, String>>;
+/// Why a step of a backup failed on one node. Nodes send it to each other as its text.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BackupStepError {
+    /// The queues are not loaded yet. The storage does not know where a segment ends until it has
+    /// been indexed. This text is part of the link protocol.
+    #[error("it is still indexing its queues after a start; try again shortly")]
+    StillIndexing,
+    /// The node sent no reply.
+    #[error("it did not answer; check that it runs, and try again")]
+    NoAnswer,
+    /// Any other cause, and what to do next.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl BackupStepError {
+    /// Decodes the error in another node's reply.
+    pub(crate) fn from_peer(text: String) -> Self {
+        if text == Self::StillIndexing.to_string() {
+            Self::StillIndexing
+        } else {
+            Self::Other(text)
+        }
+    }
+}
+
+type ReplyTo = oneshot::Sender<Result<BackupReply, BackupStepError>>;
 type BackupRequest = (BackupStep, ReplyTo);
 
 /// The id and request channel of the backup that this node is taking part in, if any.
@@ -72,19 +92,22 @@ impl BackupSource {
         engine: &Arc<Engine>,
         id: u64,
         step: BackupStep,
-    ) -> Result<BackupReply, String> {
+    ) -> Result<BackupReply, BackupStepError> {
         const ABANDONED: &str = "the node waited too long for the next request and gave up; \
                                  run the backup again";
         let (reply_to, reply) = oneshot::channel();
         if step == BackupStep::Pause {
-            self.begin(engine, id, reply_to)?;
+            self.begin(engine, id, reply_to)
+                .map_err(BackupStepError::Other)?;
         } else if let Some((_, requests)) = self.0.lock().as_ref().filter(|own| own.0 == id) {
             // If the thread has ended, `reply_to` is dropped and the await below fails.
             let _ = requests.send((step, reply_to));
         } else {
-            return Err(ABANDONED.to_owned());
+            return Err(BackupStepError::Other(ABANDONED.to_owned()));
         }
-        reply.await.unwrap_or_else(|_| Err(ABANDONED.to_owned()))
+        reply
+            .await
+            .unwrap_or_else(|_| Err(BackupStepError::Other(ABANDONED.to_owned())))
     }
 
     fn begin(&self, engine: &Arc<Engine>, id: u64, paused: ReplyTo) -> Result<(), String> {
@@ -135,9 +158,9 @@ fn serve(
     engine: &Engine,
     paused: ReplyTo,
     requests: &mpsc::Receiver<BackupRequest>,
-) -> Option<(ReplyTo, Result<BackupReply, String>)> {
+) -> Option<(ReplyTo, Result<BackupReply, BackupStepError>)> {
     if !engine.context.preload.is_finished() {
-        return Some((paused, Err(STILL_INDEXING.to_owned())));
+        return Some((paused, Err(BackupStepError::StillIndexing)));
     }
     let (mut paused, mut next, mut is_incomplete) = (Some(paused), None, false);
     let image = engine.context.storage.capture_backup(|| {
@@ -153,12 +176,21 @@ fn serve(
         next = next_while_paused(engine, requests);
     });
     if is_incomplete {
-        return Some((paused?, Err(HAS_DEAD_LETTER_FILE.to_owned())));
+        return Some((
+            paused?,
+            Err(BackupStepError::Other(HAS_DEAD_LETTER_FILE.to_owned())),
+        ));
     }
     let resumed = match next {
         Some((BackupStep::Resume, reply_to)) => reply_to,
         Some((_, reply_to)) => return Some((reply_to, Ok(BackupReply::Done))),
-        None => return paused.zip(image.err().map(|error| Err(error.to_string()))),
+        None => {
+            return paused.zip(
+                image
+                    .err()
+                    .map(|error| Err(BackupStepError::Other(error.to_string()))),
+            );
+        }
     };
     let mut entries = match image.and_then(|image| TarStream::new(engine, image)) {
         Ok(entries) => entries,
@@ -185,7 +217,7 @@ fn serve(
 }
 
 /// Starts the repair of a damaged file, and returns the error with the next step.
-fn report(engine: &Engine, error: &StorageError) -> String {
+fn report(engine: &Engine, error: &StorageError) -> BackupStepError {
     engine.context.storage.report_damage(error);
     let step = if error.damaged_path().is_some() {
         "the node has started a repair. If `sluicectl scrub status` keeps listing the file, stop the \
@@ -193,7 +225,7 @@ fn report(engine: &Engine, error: &StorageError) -> String {
     } else {
         "check the node's disk"
     };
-    format!("{error}; {step}. Then run the backup again")
+    BackupStepError::Other(format!("{error}; {step}. Then run the backup again"))
 }
 
 /// Encodes a node's files as a stream of tar entries.
@@ -268,5 +300,19 @@ impl TarStream {
             }
         }
         Ok(chunk)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn indexing_reply_of_release_0_3_0_is_recognised() {
+        let text = "it is still indexing its queues after a start; try again shortly";
+        assert_eq!(
+            BackupStepError::from_peer(text.to_owned()),
+            BackupStepError::StillIndexing
+        );
     }
 }

@@ -5,7 +5,7 @@ use cluster::NodeId;
 
 use super::Replication;
 use super::protocol::{Call, CallResponse, Wire};
-use crate::engine::backup_source::{BackupReply, BackupStep, NO_ANSWER};
+use crate::engine::backup_source::{BackupReply, BackupStep, BackupStepError};
 
 impl Replication {
     /// Runs one step of a backup on another node.
@@ -14,10 +14,10 @@ impl Replication {
         node: NodeId,
         id: u64,
         step: BackupStep,
-    ) -> Result<BackupReply, String> {
+    ) -> Result<BackupReply, BackupStepError> {
         match self.call(node, QueueId(0), Call::Backup { id, step }).await {
-            Some(CallResponse::Backup(reply)) => reply,
-            _ => Err(NO_ANSWER.to_owned()),
+            Some(CallResponse::Backup(reply)) => reply.map_err(BackupStepError::from_peer),
+            _ => Err(BackupStepError::NoAnswer),
         }
     }
 
@@ -33,8 +33,8 @@ impl Replication {
             return;
         };
         tokio::spawn(async move {
-            let response =
-                CallResponse::Backup(this.engine.backup.run(&this.engine, id, step).await);
+            let reply = this.engine.backup.run(&this.engine, id, step).await;
+            let response = CallResponse::Backup(reply.map_err(|error| error.to_string()));
             this.send_to(coordinator, &Wire::Response { number, response });
         });
     }
