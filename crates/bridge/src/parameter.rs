@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use amqp::{SHORT_STRING_BYTES_MAX, Table};
+use broker_core::parameter_error::{ERROR_BYTES_MAX, Expected, ParameterError};
 use broker_core::policy_value::PolicyValue;
 use broker_core::secrets::{link_entry, link_value, uri_address};
 use broker_core::value_checks::table_of;
@@ -14,22 +15,25 @@ use crate::uri::LinkUri;
 const URIS_MAX: usize = 100;
 /// The longest delay or duration: ten years.
 const SECONDS_MAX: f64 = 10.0 * 365.0 * 86_400.0;
-/// The longest line of an error.
-const ERROR_BYTES_MAX: usize = 1_024;
 
 /// The errors of a parameter, without its passwords. `Display` gives the reason of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("Validation failed\n\n{}\n", .errors.join("\n"))]
+#[error("Validation failed\n\n{}\n", join(.errors, "\n"))]
 pub struct InvalidParameter {
     /// One line for each error.
-    pub errors: Vec<String>,
+    pub errors: Vec<ParameterError>,
 }
 
 impl InvalidParameter {
     /// Returns the errors on one line.
     pub fn summary(&self) -> String {
-        self.errors.join("; ")
+        join(&self.errors, "; ")
     }
+}
+
+fn join(errors: &[ParameterError], separator: &str) -> String {
+    let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    lines.join(separator)
 }
 
 /// Reads a parameter key by key. Each method returns `None` if its key is missing or invalid, and
@@ -38,7 +42,7 @@ pub struct ParameterReader<'a> {
     name: &'a str,
     entries: &'a [(Box<str>, PolicyValue)],
     known: Vec<String>,
-    errors: Vec<String>,
+    errors: Vec<ParameterError>,
 }
 
 impl<'a> ParameterReader<'a> {
@@ -59,9 +63,11 @@ impl<'a> ParameterReader<'a> {
 
     /// Records an error. The text must not contain a password.
     pub fn add_error(&mut self, text: impl Into<String>) {
-        let mut text = text.into();
-        text.truncate(text.floor_char_boundary(ERROR_BYTES_MAX));
-        self.errors.push(text);
+        self.record(ParameterError::Other(text.into()));
+    }
+
+    pub(crate) fn record(&mut self, error: ParameterError) {
+        self.errors.push(error.truncated());
     }
 
     /// Returns whether the key is present, whatever its value is.
@@ -83,11 +89,20 @@ impl<'a> ParameterReader<'a> {
         expected: &str,
         convert: impl FnOnce(&'a PolicyValue) -> Option<T>,
     ) -> Option<T> {
+        self.read_as(key, Expected::Other(expected.to_owned()), convert)
+    }
+
+    fn read_as<T>(
+        &mut self,
+        key: &str,
+        expected: Expected,
+        convert: impl FnOnce(&'a PolicyValue) -> Option<T>,
+    ) -> Option<T> {
         let value = self.value(key)?;
         let converted = convert(value);
         if converted.is_none() {
             let entry = link_entry(key, value);
-            self.add_error(format!("{key} should be {expected}, actually was {entry}"));
+            self.record(ParameterError::wrong_value(key, expected, &entry));
         }
         converted
     }
@@ -102,7 +117,7 @@ impl<'a> ParameterReader<'a> {
 
     /// Reads a text of any length.
     pub fn text(&mut self, key: &str) -> Option<&'a str> {
-        self.read(key, "binary", PolicyValue::as_text)
+        self.read_as(key, Expected::Text, PolicyValue::as_text)
     }
 
     /// Reads a text of at most 255 bytes, such as a name or a routing key.
@@ -117,12 +132,17 @@ impl<'a> ParameterReader<'a> {
 
     /// Reads a boolean.
     pub fn boolean(&mut self, key: &str) -> Option<bool> {
-        self.read(key, "boolean", PolicyValue::as_bool)
+        self.read_as(key, Expected::Boolean, PolicyValue::as_bool)
+    }
+
+    /// Reads any number.
+    pub(crate) fn number(&mut self, key: &str) -> Option<f64> {
+        self.read_as(key, Expected::Number, as_number)
     }
 
     /// Reads a whole number from 0 to `max`.
     pub fn integer<N: TryFrom<i64> + Into<u64> + Copy>(&mut self, key: &str, max: N) -> Option<N> {
-        self.read(key, "a number", as_number)?;
+        self.number(key)?;
         let max: u64 = max.into();
         self.read(key, &format!("a whole number from 0 to {max}"), |value| {
             let number = N::try_from(value.as_integer()?).ok()?;
@@ -133,7 +153,7 @@ impl<'a> ParameterReader<'a> {
 
     /// Reads a number of seconds, which may have a fraction.
     pub fn seconds(&mut self, key: &str) -> Option<Duration> {
-        let seconds = self.read(key, "a number", as_number)?;
+        let seconds = self.number(key)?;
         self.read(key, &format!("from 0 to {SECONDS_MAX}"), |_| {
             let duration = Duration::try_from_secs_f64(seconds).ok();
             duration.filter(|_| seconds <= SECONDS_MAX)
@@ -223,7 +243,7 @@ impl<'a> ParameterReader<'a> {
             .collect();
         if !unknown.is_empty() {
             let (terms, name) = (unknown.join(","), self.name);
-            self.add_error(format!("Unrecognised terms [{terms}] in {name}"));
+            self.record(ParameterError::UnknownKeys(format!("[{terms}] in {name}")));
         }
         if self.errors.is_empty() {
             Ok(())

@@ -15,6 +15,7 @@ use std::time::Duration;
 use amqp::Table;
 use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
 use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord};
+use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -65,6 +66,7 @@ pub(crate) fn check(
     if errors.is_empty() {
         Ok(())
     } else {
+        let errors = errors.into_iter().map(ParameterError::Other).collect();
         Err(InvalidParameter { errors })
     }
 }

@@ -31,6 +31,7 @@ pub mod metadata;
 pub mod names;
 mod object_kind;
 pub mod object_memory;
+pub mod parameter_error;
 pub mod pattern;
 pub mod permission;
 pub mod placement;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use bridge::{Bridges, BridgesOptions, FileParameter, RemoteAccess};
 use broker::Broker;
+use broker_core::parameter_error::ParameterError;
 use settings::{
     BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, PolicyFiles, Settings, SettingsError,
 };
@@ -42,7 +43,7 @@ fn to_parameter(
     }
 }
 
-fn errors_in(kind: LinkFile, link: &DeclaredLink) -> Vec<String> {
+fn errors_in(kind: LinkFile, link: &DeclaredLink) -> Vec<ParameterError> {
     let invalid = to_parameter(kind, link.clone()).check().err();
     invalid.map(|invalid| invalid.errors).unwrap_or_default()
 }

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use broker_core::names::NAME_BYTES_MAX;
+use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
 use broker_core::value_checks::check_depth;
 use broker_core::{VhostName, link_keys};
@@ -75,7 +76,7 @@ pub struct DeclaredLink {
 pub fn load_links(
     kind: LinkFile,
     path: &Path,
-    check: impl Fn(&DeclaredLink) -> Vec<String>,
+    check: impl Fn(&DeclaredLink) -> Vec<ParameterError>,
 ) -> Result<Option<Vec<DeclaredLink>>, SettingsError> {
     let mut errors = Vec::new();
     let Some(text) = read_text(path, &mut errors) else {
@@ -115,7 +116,7 @@ fn read_links(
     kind: LinkFile,
     tree: &Value,
     file: &Path,
-    check: &impl Fn(&DeclaredLink) -> Vec<String>,
+    check: &impl Fn(&DeclaredLink) -> Vec<ParameterError>,
 ) -> (Vec<DeclaredLink>, Vec<(KeyPath, String)>) {
     let key = kind.key();
     let Some(items) = list_of(tree, key) else {
@@ -128,8 +129,7 @@ fn read_links(
         let found = match read_link(item, file) {
             Ok(link) => {
                 let refused = check(&link);
-                let mut found: Vec<String> =
-                    refused.iter().map(|why| link_error_text(why)).collect();
+                let mut found: Vec<String> = refused.iter().map(link_error_text).collect();
                 let mut earlier = links.iter();
                 if earlier.any(|other| other.vhost == link.vhost && other.name == link.name) {
                     let name = &link.name;

@@ -3,6 +3,8 @@
 //! The validators word their errors as RabbitMQ does, in Erlang's notation, because clients of the
 //! HTTP API match on those texts.
 
+use broker_core::parameter_error::{Expected, ParameterError};
+
 const REPLACEMENTS: [(&str, &str); 8] = [
     ("<<>>", "\"\""),
     ("<<\"", "\""),
@@ -29,56 +31,75 @@ pub(crate) fn is_number_or_boolean(text: &str) -> bool {
 }
 
 /// Returns an error of a shovel or an upstream, with a hint if quotes are its likely cause.
-pub(crate) fn link_error_text(message: &str) -> String {
-    if let Some(pairs) = message.strip_prefix("Unrecognised terms ") {
-        let pairs = pairs.split("{<<\"");
-        let pairs: Vec<String> = pairs
-            .map(|pair| pair.replacen("\">>,", "\": ", 1))
-            .collect();
-        return format!("unknown keys {}", without_erlang(&pairs.join("{\"")));
-    }
-    let plain = without_erlang(message);
-    let hint = match plain.split_once(", actually was ") {
-        Some((rule, found)) if is_number_or_boolean(found.trim_matches('"')) => {
-            let wants_no_string = rule.ends_with("a number") || rule.ends_with("boolean");
-            if found.starts_with('"') && wants_no_string {
-                "; remove the quotes"
-            } else if rule.ends_with("a string") {
-                "; put it in quotes"
-            } else {
-                ""
-            }
+pub(crate) fn link_error_text(error: &ParameterError) -> String {
+    match error {
+        ParameterError::WrongValue {
+            key,
+            expected,
+            found,
+        } => {
+            let found = without_erlang(found);
+            let hint = quoting_hint(expected, &found);
+            let expected = match expected {
+                Expected::Text => "a string".to_owned(),
+                other => other.to_string(),
+            };
+            format!("{key} should be {expected}, actually was {found}{hint}")
         }
+        ParameterError::UnknownKeys(pairs) => {
+            let pairs = pairs.split("{<<\"");
+            let pairs: Vec<String> = pairs
+                .map(|pair| pair.replacen("\">>,", "\": ", 1))
+                .collect();
+            format!("unknown keys {}", without_erlang(&pairs.join("{\"")))
+        }
+        ParameterError::Other(text) => without_erlang(text),
+    }
+}
+
+fn quoting_hint(expected: &Expected, found: &str) -> &'static str {
+    match expected {
+        _ if !is_number_or_boolean(found.trim_matches('"')) => "",
+        Expected::Number | Expected::Boolean if found.starts_with('"') => "; remove the quotes",
+        Expected::Text => "; put it in quotes",
         _ => "",
-    };
-    plain + hint
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use broker_core::policy_value::PolicyValue;
+
     use super::*;
 
     #[test]
     fn link_errors_have_no_erlang_terms() {
-        for (message, plain) in [
+        let wrong = ParameterError::wrong_value;
+        let unknown = r#"[{<<"a">>,1},{<<"b">>,<<"x">>}] in s"#;
+        for (error, message, plain) in [
             (
+                wrong("count", Expected::Number, &PolicyValue::text("1200")),
                 r#"count should be a number, actually was <<"1200">>"#,
                 r#"count should be a number, actually was "1200"; remove the quotes"#,
             ),
             (
+                wrong("count", Expected::Number, &PolicyValue::text("zwölf")),
                 r#"count should be a number, actually was <<"zwölf"/utf8>>"#,
                 r#"count should be a number, actually was "zwölf""#,
             ),
             (
+                wrong("exchange", Expected::Text, &PolicyValue::Integer(5)),
                 "exchange should be binary, actually was 5",
                 "exchange should be a string, actually was 5; put it in quotes",
             ),
             (
+                ParameterError::UnknownKeys(unknown.to_owned()),
                 r#"Unrecognised terms [{<<"a">>,1},{<<"b">>,<<"x">>}] in s"#,
                 r#"unknown keys [{"a": 1},{"b": "x"}] in s"#,
             ),
         ] {
-            assert_eq!(link_error_text(message), plain);
+            assert_eq!(error.to_string(), message);
+            assert_eq!(link_error_text(&error), plain);
         }
     }
 }

@@ -13,6 +13,7 @@ mod secrets;
 use std::path::{Path, PathBuf};
 
 use broker_core::desired_state::DesiredState;
+use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
 use serde_yaml::Value;
 
@@ -43,7 +44,7 @@ pub struct PolicyFiles {
 }
 
 /// Returns the errors in the values of a shovel or an upstream.
-pub type LinkCheck<'a> = &'a dyn Fn(LinkFile, &DeclaredLink) -> Vec<String>;
+pub type LinkCheck<'a> = &'a dyn Fn(LinkFile, &DeclaredLink) -> Vec<ParameterError>;
 
 /// Reads a policy file and the directory `NAME.d` beside it, or a directory of `*.yaml` and `*.yml` files.
 /// Of shovels and upstreams, only the keys are checked.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use broker_core::federation::UpstreamSelector;
 use broker_core::link_keys;
 use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PermissionRecord, Vhost};
+use broker_core::parameter_error::ParameterError;
 use broker_core::pattern::Pattern;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, VhostName};
@@ -279,9 +280,7 @@ fn set<T>(setting: &mut T, value: Option<T>) {
 }
 
 fn between(reader: &mut ParameterReader<'_>, key: &str, min: i64, max: i64) -> Option<i64> {
-    let is_number =
-        |value: &PolicyValue| matches!(value, PolicyValue::Integer(_) | PolicyValue::Float(_));
-    reader.read(key, "a number", |value| is_number(value).then_some(()))?;
+    reader.number(key)?;
     reader.read(
         key,
         &format!("an integer between {min} and {max}"),
@@ -295,7 +294,7 @@ fn between(reader: &mut ParameterReader<'_>, key: &str, min: i64, max: i64) -> O
 
 fn invalid(reason: String) -> InvalidParameter {
     InvalidParameter {
-        errors: vec![reason],
+        errors: vec![ParameterError::Other(reason)],
     }
 }
 

@@ -45,7 +45,7 @@ impl PropertyOverrides {
         };
         if let Err(invalid) = keys.finish() {
             for reason in invalid.errors {
-                outer.add_error(reason);
+                outer.record(reason);
             }
         }
         Some(overrides)
