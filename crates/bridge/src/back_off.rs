@@ -28,7 +28,9 @@ pub(crate) fn report_failure(
         Some(delay) => format!("retrying in {delay:?}"),
         None => "it stays down until it is restarted".to_owned(),
     };
-    tracing::warn!(vhost = %status.id.vhost, link = status.title, %error, "link failed; {next}");
+    // Logged as an error value, so that the simulator can read its kind.
+    let error: &(dyn std::error::Error + 'static) = error;
+    tracing::warn!(vhost = %status.id.vhost, link = status.title, error, "link failed; {next}");
     drop(status);
     events::publish_status(broker, cell);
 }

@@ -81,7 +81,8 @@ impl LinkError {
         }
     }
 
-    pub(crate) fn is_near_delivery_limit(&self) -> bool {
+    /// Returns whether the link has stopped before it used up the delivery limit of its source.
+    pub fn is_near_delivery_limit(&self) -> bool {
         self.kind == Kind::NearDeliveryLimit
     }
 

@@ -4,7 +4,11 @@
 //! It reads the log, because a link can start and end between two looks at its status.
 
 use std::collections::BTreeSet;
+use std::error::Error;
+use std::fmt::Debug;
 
+use bridge::LinkError;
+use tracing::field::{Field, Visit};
 use tracing_subscriber::layer::{Context, Layer};
 
 use crate::coverage::text_of;
@@ -13,9 +17,6 @@ use crate::environment::shared::Shared;
 use crate::history::{self, Event};
 use crate::pipeline::{STAGES_MAX, link_name};
 use crate::queues::Queue;
-
-/// A part of the error of a link that has stopped to protect its source.
-const NEAR_LIMIT: &str = "could use up the delivery limit of the source";
 
 static STOPPED: Shared<BTreeSet<Queue>> = Shared::new(BTreeSet::new());
 
@@ -34,11 +35,29 @@ impl<S: tracing::Subscriber> Layer<S> for LinkStartRecorder {
         if text_of(event, "message") == "link is running" {
             STOPPED.with(|stopped| stopped.remove(&source));
             history::record(Event::LinkRuns { source, node });
-        } else if text_of(event, "error").contains(NEAR_LIMIT) {
+        } else if is_near_delivery_limit(event) {
             history::record(Event::LinkStopped(source));
             STOPPED.with(|stopped| stopped.insert(source));
         }
     }
+}
+
+/// Returns whether the event has the error of a link that has stopped to protect its source.
+fn is_near_delivery_limit(event: &tracing::Event<'_>) -> bool {
+    struct Found(bool);
+
+    impl Visit for Found {
+        fn record_error(&mut self, _: &Field, error: &(dyn Error + 'static)) {
+            let error = error.downcast_ref::<LinkError>();
+            self.0 |= error.is_some_and(LinkError::is_near_delivery_limit);
+        }
+
+        fn record_debug(&mut self, _: &Field, _: &dyn Debug) {}
+    }
+
+    let mut found = Found(false);
+    event.record(&mut found);
+    found.0
 }
 
 /// Returns whether a link has stopped near its source's delivery limit since the last call, and has
