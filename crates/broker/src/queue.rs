@@ -12,29 +12,24 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | Publishing | `admission`, `parked`, `wait_list`, `remote_wait_list`, `enqueue` |
-//! | Transactions | `commit_turn`, `readers` |
+//! | Publishing, transactions | `admission`, `enqueue` |
 //! | Delivering | `consumers`, `dispatch`, `deliver`, `get`, `ack_timeout`, `demand` |
-//! | Removing | `effects`, `removal`, `dead_letter`, `dead_letter_reads`, `purge`, `logged_removal`, `deletion`, `unleased`, `source_limit` |
-//! | Durability | `persist`, `delivery_records`, `lost_deliveries`, `lazy_load`, `unreadable`, `repair`, `repair_schedule`, `disk_usage` |
-//! | Replication | `leadership`, `amend`, `delivery_watermark`, `redeliveries`, `requeue_streak`, `peer_events` |
+//! | Removing | `effects`, `removal`, `dead_letter` |
+//! | Durability | `persist`, `delivery_log`, `segments`, `disk_usage` |
+//! | Replication | `leadership`, `amend`, `redeliveries`, `peer_events` |
 //! | Diagnostics | `arrivals`, `history`, `totals` |
-//! | Work queues | `work`, `late_deliveries` |
+//! | Work queues | `work` |
 
 mod ack_timeout;
 pub(crate) mod admission;
 pub(crate) mod amend;
 mod arrivals;
 pub(crate) mod changes;
-pub(crate) mod commit_turn;
 mod consumers;
 pub(crate) mod context;
 pub(crate) mod dead_letter;
-mod dead_letter_reads;
-mod deletion;
 pub(crate) mod deliver;
-mod delivery_records;
-mod delivery_watermark;
+mod delivery_log;
 mod demand;
 pub(crate) mod disk_usage;
 mod dispatch;
@@ -42,37 +37,19 @@ mod effects;
 mod enqueue;
 pub(crate) mod get;
 mod history;
-mod late_deliveries;
-mod lazy_load;
 mod leadership;
 pub(crate) mod log_throttle;
-pub(crate) mod logged_removal;
-mod lost_deliveries;
 mod map;
-mod memory_limit;
 pub(crate) mod observer;
-pub(crate) mod parked;
 pub(crate) mod peer_events;
 mod persist;
-mod preload_progress;
-mod purge;
-mod read_ahead;
-pub(crate) mod readers;
 pub(crate) mod redeliveries;
-pub(crate) mod remote_wait_list;
-mod removal;
-pub(crate) mod repair;
-pub(crate) mod repair_schedule;
-mod requeue_streak;
+pub(crate) mod removal;
 pub(crate) mod resident;
 mod scratch;
-mod size_estimate;
-pub(crate) mod source_limit;
+pub(crate) mod segments;
 pub(crate) mod timers;
 mod totals;
-mod unleased;
-mod unreadable;
-mod wait_list;
 mod work;
 
 use std::sync::Arc;
@@ -93,13 +70,13 @@ use self::changes::RecordedIn;
 use self::consumers::LazyClients;
 use self::context::QueueContext;
 use self::dead_letter::OutgoingDeadLetters;
-use self::delivery_watermark::UncommittedState;
+use self::delivery_log::watermark::UncommittedState;
 use self::history::Initiator;
-use self::lazy_load::{StateGuard, Unloaded};
 use self::log_throttle::LogThrottles;
-use self::read_ahead::{FetchEnd, ReadAhead};
 use self::removal::QueueRemovals;
 use self::scratch::ScratchLists;
+use self::segments::lazy_load::{StateGuard, Unloaded};
+use self::segments::read_ahead::{FetchEnd, ReadAhead};
 use crate::base::clock;
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
 use crate::client::channel_state::ChannelState;
@@ -116,8 +93,8 @@ use crate::stream::Stream;
 
 pub(crate) use self::consumers::AttachKind;
 pub(crate) use self::enqueue::IncomingRun;
-pub(crate) use self::lazy_load::StateLock;
-pub(crate) use self::unreadable::UnreadableDelivery;
+pub(crate) use self::segments::lazy_load::StateLock;
+pub(crate) use self::segments::unreadable::UnreadableDelivery;
 
 /// How commands reach a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

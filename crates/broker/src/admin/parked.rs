@@ -12,7 +12,7 @@ use crate::broker::Broker;
 use crate::client::channel_block::HoldReason;
 use crate::format::batch::Blob;
 use crate::format::message_view::MessageView;
-use crate::queue::parked::{ParkedContent, ParkedMessage};
+use crate::queue::admission::parked::{ParkedContent, ParkedMessage};
 
 /// A message or a commit that is parked for a queue.
 pub struct ParkedEntry {

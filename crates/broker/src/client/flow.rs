@@ -14,7 +14,7 @@
 //! The thread that frees capacity, by an ack, a purge or a policy change, also releases parked
 //! messages (`engine::release`). Channels take turns, and each channel's messages keep their order.
 //! New publishes are parked while any message waits, so they cannot overtake it. In a cluster, the
-//! queue's leader grants the turns (`queue::remote_wait_list`).
+//! queue's leader grants the turns (`queue::admission::remote_wait_list`).
 //!
 //! A transaction waits as a whole, before any of it takes effect (`session::channel::commit_wait`).
 //! A close waits for the publishes without confirms (`session::channel::store_wait`).

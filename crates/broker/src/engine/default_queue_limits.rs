@@ -1,5 +1,5 @@
 //! Keeps the default dead-letter queues within their total size, and measures what clients have
-//! published to them for the disk limits. Each queue keeps its own size (`queue::source_limit`).
+//! published to them for the disk limits. Each queue keeps its own size (`queue::removal::source_limit`).
 //!
 //! All of that needs the source of each message, which only the message records. A *scan* reads the
 //! sources that a queue does not know, as after a restart, on a blocking thread and without the
@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use super::Engine;
 use crate::format::message_ref::MessageRef;
 use crate::queue::Queue;
-use crate::queue::source_limit::source_of;
+use crate::queue::removal::source_limit::source_of;
 use crate::resources::disk_limits::DiskScope;
 
 /// The most messages that are listed while a queue is locked once.

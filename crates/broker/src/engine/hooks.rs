@@ -17,9 +17,9 @@ use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
+use crate::queue::admission::readers::Readers;
+use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::queue::peer_events::PeerEvents;
-use crate::queue::readers::Readers;
-use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 /// Connects an engine to its cluster.
 pub(crate) struct ClusterHandles {

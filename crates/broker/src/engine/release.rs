@@ -15,9 +15,9 @@ use crate::format::batch::Blob;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::admission::ReleasedBatch;
-use crate::queue::commit_turn::TurnState;
-use crate::queue::parked::{ParkedContent, ParkedPublish};
-use crate::queue::readers::Readers;
+use crate::queue::admission::commit_turn::TurnState;
+use crate::queue::admission::parked::{ParkedContent, ParkedPublish};
+use crate::queue::admission::readers::Readers;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 

@@ -144,7 +144,7 @@ impl EntryMeta {
     }
 }
 
-/// The purge or the discard for which messages are removed (`queue::logged_removal`).
+/// The purge or the discard for which messages are removed (`queue::removal::logged_removal`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RemovalRequest {
     pub(crate) id: u64,

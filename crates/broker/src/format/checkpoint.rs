@@ -36,8 +36,8 @@
 //! had. The watermark is logged ahead of the deliveries instead, and after a crash every message within
 //! its reach is marked `redelivered`. This can set the flag on a message that was never delivered. A
 //! clean shutdown requeues unacked messages with their exact counts and clears the watermark.
-//! `queue::delivery_watermark` defines the reach and has the stricter rule for replicated queues, and
-//! `queue::lost_deliveries` logs some deliveries after all, for the delivery limit.
+//! `queue::delivery_log::watermark` defines the reach and has the stricter rule for replicated queues, and
+//! `queue::delivery_log::lost_deliveries` logs some deliveries after all, for the delivery limit.
 //!
 //! # Format
 //!
@@ -90,7 +90,7 @@ pub(crate) struct CheckpointState {
 /// How many log entries a new watermark is ahead of the delivery that caused it. One watermark thus
 /// serves dozens of batches, and after a crash the messages of at most this many entries are marked
 /// `redelivered` without having been delivered. The watermark's reach adds to that (see
-/// `queue::delivery_watermark`).
+/// `queue::delivery_log::watermark`).
 pub(crate) const WATERMARK_AHEAD: u64 = 64;
 /// The next watermark is logged when a delivery comes within this many log entries of the last.
 pub(crate) const WATERMARK_MARGIN: u64 = 32;

@@ -27,9 +27,9 @@ pub(crate) enum RequeueState {
     /// Kept until all targets have confirmed its dead letter.
     DeadLetterPending(DeathReason),
     /// Delivered or about to be, with the counts from before that delivery. The message is restored
-    /// as ready, and `queue::lost_deliveries` decides whether the delivery was lost.
+    /// as ready, and `queue::delivery_log::lost_deliveries` decides whether the delivery was lost.
     Unacked,
-    /// It may be delivered although no watermark covers it (`queue::late_deliveries`). The message is
+    /// It may be delivered although no watermark covers it (`queue::delivery_log::late_deliveries`). The message is
     /// restored as redelivered, and keeps its position.
     MaybeDelivered,
 }

@@ -437,7 +437,7 @@ impl Owner for StoreOwner {
                 match first {
                     None => u64::MAX,
                     // The segments of a replicated queue must hold every live message that is older
-                    // than their newest one (see `queue::lazy_load`).
+                    // than their newest one (see `queue::segments::lazy_load`).
                     Some(_) if is_replicated => 0,
                     Some(entry) => entry.id.0,
                 }

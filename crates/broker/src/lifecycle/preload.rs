@@ -1,7 +1,7 @@
 //! Loads the queues' segments in the background after startup, one queue at a time, while the node
 //! already serves clients.
 //!
-//! A queue that is needed before its turn is loaded on demand (`queue::lazy_load`).
+//! A queue that is needed before its turn is loaded on demand (`queue::segments::lazy_load`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

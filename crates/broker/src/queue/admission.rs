@@ -13,10 +13,17 @@
 //! publisher one relaxed atomic load.
 
 mod commit;
+pub(crate) mod commit_turn;
 mod disk;
 mod disk_pass;
 mod exit;
+mod memory_limit;
+pub(crate) mod parked;
+pub(crate) mod readers;
+pub(crate) mod remote_wait_list;
 mod round_robin;
+mod size_estimate;
+mod wait_list;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,15 +41,15 @@ use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::exit::{ParkExit, record_exit};
+use self::memory_limit::MemoryLimit;
+use self::parked::{ParkedContent, ParkedPublish};
+use self::readers::Readers;
 use self::round_robin::RoundRobinState;
+use self::size_estimate::SizeEstimate;
+use self::wait_list::WaitList;
 use super::Queue;
 use super::context::QueueContext;
 use super::disk_usage::DiskCharge;
-use super::memory_limit::MemoryLimit;
-use super::parked::{ParkedContent, ParkedPublish};
-use super::readers::Readers;
-use super::size_estimate::SizeEstimate;
-use super::wait_list::WaitList;
 use crate::base::clock;
 use crate::client::channel_block::HoldReason;
 use crate::client::channel_state::ChannelState;

@@ -15,7 +15,7 @@ use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
-use super::delivery_records::DeliveryRecords;
+use super::delivery_log::records::DeliveryRecords;
 use super::demand::DemandSignal;
 use super::history::Initiator;
 use super::{Deferred, Queue, QueueRole};

@@ -19,14 +19,14 @@ use tokio::runtime::Handle;
 
 use super::changes::QueueChanges;
 use super::dead_letter::DeadLettersInFlight;
-use super::logged_removal::RemovalResults;
 use super::map::QueueMap;
 use super::observer::QueueObserver;
 use super::peer_events::PeerEvents;
-use super::preload_progress::PreloadProgress;
-use super::read_ahead::ColdReads;
 use super::redeliveries::Redeliveries;
-use super::repair_schedule::RepairSchedule;
+use super::removal::logged_removal::RemovalResults;
+use super::segments::preload_progress::PreloadProgress;
+use super::segments::read_ahead::ColdReads;
+use super::segments::repair_schedule::RepairSchedule;
 use super::timers::Timers;
 use super::{Queue, QueueDriver};
 use crate::base::data_dir::DataDir;

@@ -1,6 +1,8 @@
 //! The queue's part of dead-lettering. It counts deaths, collects the dead letters in order, and
 //! keeps those that their targets have not accepted. `engine::dead_letter` publishes them.
 
+mod reads;
+
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

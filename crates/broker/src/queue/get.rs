@@ -9,7 +9,7 @@ use broker_core::queue::{
 
 use super::QueueState;
 use super::context::QueueContext;
-use super::read_ahead::Read;
+use super::segments::read_ahead::Read;
 use super::{Deferred, Queue};
 use crate::base::clock;
 use crate::base::limits::DISPATCH_SLICE;

@@ -3,7 +3,7 @@
 
 use broker_core::{Millis, Timestamp};
 
-use super::unreadable::UnreadableRetries;
+use super::segments::unreadable::UnreadableRetries;
 
 /// The shortest interval between two events of one kind in one queue.
 const REPORT_INTERVAL: Millis = Millis(60_000);

@@ -3,6 +3,14 @@
 //! Every such message is counted by `Queue::count_exit`, with a [`RemovalReason`]. The state machine
 //! counts what enters and what is present, so a path that skipped it would break the
 //! [`MessageBalance`]. It begins when this node starts to lead the queue; `totals` adds earlier leaders.
+//!
+//! The submodules remove messages in bulk.
+
+mod deletion;
+pub(crate) mod logged_removal;
+mod purge;
+pub(crate) mod source_limit;
+mod unleased;
 
 use broker_core::Millis;
 use broker_core::queue::{EntryId, MessageBalance, RemovalCounts, RemovalReason, SourceLimit};

@@ -24,9 +24,9 @@ use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
+use crate::queue::admission::readers::Readers;
+use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::queue::peer_events::PeerEvents;
-use crate::queue::readers::Readers;
-use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
 
 impl ClusterHooks for Replication {
     fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>> {

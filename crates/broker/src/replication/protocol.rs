@@ -38,7 +38,7 @@ use super::proxy::stream::{StreamCall, StreamResponse};
 use super::replica_call::{ReplicaCall, ReplicaResponse};
 use crate::engine::backup_source::{BackupReply, BackupStep};
 use crate::queue::admission::LeaderState;
-use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
+use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::resources::disk_limits::DiskHolds;
 use crate::stats::history::HistoryUpdate;
 use crate::stats::totals::RunCounts;

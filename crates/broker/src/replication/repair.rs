@@ -17,7 +17,7 @@ use crate::engine::hooks::ClusterHooks;
 use crate::format::batch::Blob;
 use crate::format::stream_block::StreamBlock;
 use crate::queue::log_throttle::LogThrottle;
-use crate::queue::repair::RepairItem;
+use crate::queue::segments::repair::RepairItem;
 
 /// How long a member has to say whether it lacks an offset of a stream.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

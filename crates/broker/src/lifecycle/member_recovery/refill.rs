@@ -93,7 +93,7 @@ pub(super) struct Refill {
 
 /// What one round has found out about a queue.
 struct Search {
-    /// Segments must hold every live message below this id (`queue::lazy_load`).
+    /// Segments must hold every live message below this id (`queue::segments::lazy_load`).
     end: u64,
     /// The ids of which no node has said yet whether they belong to live messages.
     unknown: Vec<Range<u64>>,

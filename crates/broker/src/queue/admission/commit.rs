@@ -7,12 +7,12 @@ use broker_core::Timestamp;
 use broker_core::flow::{AdmissionRequest, DiskPass, can_admit_commit};
 use broker_core::queue::ChannelId;
 
+use super::parked::{ParkedContent, ParkedPublish};
+use super::readers::Readers;
 use super::{AdmissionControl, AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, Load};
 use crate::base::clock;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::queue::parked::{ParkedContent, ParkedPublish};
-use crate::queue::readers::Readers;
 
 impl AdmissionState {
     /// Returns whether the queue has capacity for all of a commit's messages.

@@ -9,9 +9,9 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
 
 use super::AdmissionState;
+use super::parked::ParkedPublish;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::queue::parked::ParkedPublish;
 
 impl AdmissionState {
     /// Records the pass of a channel that is being held.

@@ -3,10 +3,10 @@
 use broker_core::Refusal;
 use broker_core::queue::RemovalReason;
 
+use super::parked::{ParkedContent, ParkedPublish};
 use crate::client::channel_block::held_too_long;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::queue::parked::{ParkedContent, ParkedPublish};
 
 /// Why a message is no longer parked for a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,13 +12,13 @@ use broker_core::queue::ChannelId;
 use broker_core::{Millis, Timestamp};
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use super::parked::ParkedPublish;
+use super::remote_wait_list::{CapacityGrant, ParkedReport, REPORTED_MAX, RemoteWaitList};
 use super::{AdmissionControl, AdmissionState, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX};
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::queue::parked::ParkedPublish;
-use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport, REPORTED_MAX, RemoteWaitList};
 
 /// How long new publishes are parked after the leader has reported that channels are waiting.
 const CONTENTION_LIFETIME: Millis = Millis(500);

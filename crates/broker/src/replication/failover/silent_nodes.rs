@@ -3,7 +3,7 @@
 //!
 //! A leader that knew those consumers keeps them, and only pauses them. A new leader does not know
 //! them, because their node is *absent* from its resync. It keeps the deliveries that the log shows as
-//! unacknowledged (`queue::lost_deliveries`), and the place of a single active consumer.
+//! unacknowledged (`queue::delivery_log::lost_deliveries`), and the place of a single active consumer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use cluster::NodeId;
 
 use crate::queue::Queue;
 use crate::queue::admission::LeaderState;
-use crate::queue::remote_wait_list::{CapacityGrant, ParkedReport};
+use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Leader;

@@ -1,6 +1,6 @@
 //! Purges a queue once, whichever node leads it, and removes the messages that an operator has chosen.
 //!
-//! In a replicated queue, both are commands in the log (`queue::logged_removal`). A purge has an id, and
+//! In a replicated queue, both are commands in the log (`queue::removal::logged_removal`). A purge has an id, and
 //! is repeated to the next leader if it gets no answer. That leader has applied every entry that can ever
 //! be committed before its own, so it knows whether the purge has run, and answers with its count.
 //!
@@ -18,7 +18,7 @@ use super::queue_ops::commit_removals;
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::format::batch::RemovalRequest;
 use crate::log::completion::Completion;
-use crate::queue::logged_removal::Selection;
+use crate::queue::removal::logged_removal::Selection;
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, WireError};

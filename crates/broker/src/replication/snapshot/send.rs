@@ -35,7 +35,7 @@ use crate::format::ids::group_of;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::format::work_records;
 use crate::log::RemovedMessage;
-use crate::queue::repair::RepairItem;
+use crate::queue::segments::repair::RepairItem;
 use crate::queue::{Queue, QueueState};
 use crate::replication::Replication;
 use crate::replication::metadata_group::ReplicatedMetadata;

@@ -19,8 +19,8 @@ use crate::client::channel_state::ChannelState;
 use crate::log::completion::CommitReceipt;
 use crate::queue::Queue;
 use crate::queue::admission::Load;
-use crate::queue::commit_turn::{CommitTurn, TurnState};
-use crate::queue::parked::ParkedPublish;
+use crate::queue::admission::commit_turn::{CommitTurn, TurnState};
+use crate::queue::admission::parked::ParkedPublish;
 use crate::session::node::Node;
 
 /// A commit that its queues have not all admitted yet.

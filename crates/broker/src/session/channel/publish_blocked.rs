@@ -17,8 +17,8 @@ use crate::format::message_view::MessageView;
 use crate::format::routing_key::RoutingKey;
 use crate::log::completion::{CommitReceipt, Completion};
 use crate::queue::Queue;
+use crate::queue::admission::parked::{ParkedContent, ParkedMessage, ParkedPublish};
 use crate::queue::admission::{Admission, IncomingPublish, Load};
-use crate::queue::parked::{ParkedContent, ParkedMessage, ParkedPublish};
 use crate::stats::flow::count;
 
 impl Channel {

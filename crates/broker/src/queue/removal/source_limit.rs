@@ -7,11 +7,11 @@ use amqp::Properties;
 use broker_core::dead_letter::Source;
 use broker_core::queue::{QueueMachine, SourceLimit};
 
-use super::context::QueueContext;
-use super::removal::QueueRemovals;
-use super::{Deferred, Queue, QueueState};
+use super::QueueRemovals;
 use crate::base::clock;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::queue::context::QueueContext;
+use crate::queue::{Deferred, Queue, QueueState};
 
 impl Queue {
     /// Gives access to the sources, after counting the new messages. Works on any replica.
@@ -53,7 +53,7 @@ impl Queue {
 
     /// Executes [`SourceLimit::enforce`].
     #[inline(never)]
-    pub(super) fn enforce_source_limit(
+    pub(in crate::queue) fn enforce_source_limit(
         self: &Arc<Self>,
         context: &QueueContext,
         state: &mut QueueState,

@@ -13,10 +13,10 @@ use broker_core::queue::{ChannelId, Delivery, EntryId, EntryState, Offer, Pause}
 use broker_core::{Millis, Timestamp};
 use storage::{Location, Tier};
 
-use super::context::QueueContext;
 use super::read_ahead::{Read, ReadAhead};
-use super::{Deferred, Queue, QueueState};
 use crate::format::message_ref::{MessageRef, location_at};
+use crate::queue::context::QueueContext;
+use crate::queue::{Deferred, Queue, QueueState};
 use crate::stats::incidents::IncidentKind;
 
 /// How long an unreadable message is delayed. It is long because reading a failing disk is slow.
@@ -68,7 +68,7 @@ impl Queue {
     /// Reads the message of an offer if it is stored, and declines it while it is fetched or if it is
     /// unreadable.
     #[inline(always)]
-    pub(super) fn read_offered(
+    pub(in crate::queue) fn read_offered(
         &self,
         context: &QueueContext,
         offer: Offer,
@@ -106,7 +106,7 @@ impl Queue {
     /// Sets aside the message at which a dispatch has stopped, unless it waits for its repair, and
     /// returns whether it did. The delay is not logged, because the next leader may be able to read it.
     #[inline]
-    pub(super) fn skip_damaged(
+    pub(in crate::queue) fn skip_damaged(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
@@ -137,7 +137,7 @@ impl Queue {
 
     /// Takes back the deliveries that could not be sent, and delays their messages. The message of
     /// a no-ack delivery has already left the queue and is lost.
-    pub(super) fn delay_unreadable(
+    pub(in crate::queue) fn delay_unreadable(
         &self,
         context: &QueueContext,
         state: &mut QueueState,

@@ -13,7 +13,7 @@
 //! - A delivery that is still unacked after [`RECORD_AFTER`] is recorded by the periodic check.
 //! - A message that crashes the node leaves no time for that. So after a crash or a change of
 //!   leader, the first redeliveries are recorded *ahead*, and wait for the commit
-//!   (`delivery_records`). Each such commit also carries the acks so far, so the message gets
+//!   (`records`). Each such commit also carries the acks so far, so the message gets
 //!   nearer to the head with every crash, until it is among those redeliveries.
 //! - If a client has to wait for a delivery watermark anyway, its first deliveries are recorded
 //!   ahead with it.
@@ -31,10 +31,10 @@ use std::collections::VecDeque;
 use broker_core::queue::{EntryId, EntryState};
 use broker_core::{Millis, Timestamp};
 
-use super::context::QueueContext;
-use super::{Queue, QueueState};
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
 use crate::format::delivery_state::{DeliveryState, RequeueState};
+use crate::queue::context::QueueContext;
+use crate::queue::{Queue, QueueState};
 
 /// How long a delivery is unacked before it is recorded.
 const RECORD_AFTER: Millis = Millis(100);
@@ -49,7 +49,7 @@ const COMMITS_AHEAD_MAX: u32 = 64;
 
 /// Which deliveries of a queue have to be recorded or counted.
 #[derive(Default)]
-pub(super) struct UnackedRecords {
+pub(in crate::queue) struct UnackedRecords {
     /// Whether the records from before the crash or the change of leader are yet to be counted.
     has_uncounted: bool,
     commits_ahead_left: u32,
@@ -124,7 +124,7 @@ impl QueueState {
 
     /// Starts the recovery if deliveries may have been lost. Call once when this node begins to run
     /// the queue, after the messages that may have been delivered are marked.
-    pub(super) fn start_recovery(&mut self) {
+    pub(in crate::queue) fn start_recovery(&mut self) {
         if !self.machine.has_delivery_limit() {
             self.forget_unused_records();
             return;
@@ -157,7 +157,7 @@ impl QueueState {
     }
 
     /// Returns the messages that are recorded as unacked, with their acquired counts at the delivery.
-    pub(super) fn recorded_deliveries(&self) -> Vec<(EntryId, u32)> {
+    pub(in crate::queue) fn recorded_deliveries(&self) -> Vec<(EntryId, u32)> {
         let records = self.checkpoint.delivery_states();
         let unacked = records.filter(|(_, record)| is_unacked(record));
         Vec::from_iter(unacked.map(|(id, record)| (id, record.acquired_count)))
@@ -307,7 +307,7 @@ impl Queue {
 
     /// Withdraws the records of the messages that were recorded ahead, have not been delivered, and
     /// that `which` selects.
-    pub(super) fn withdraw_unused(
+    pub(in crate::queue) fn withdraw_unused(
         &self,
         context: &QueueContext,
         state: &mut QueueState,

@@ -6,11 +6,11 @@
 use broker_core::Timestamp;
 use broker_core::queue::{EntryId, EntryState, WORK_PER_CALL_MAX};
 
-use super::context::QueueContext;
-use super::observer::QueueEvent;
-use super::read_ahead::Read;
-use super::{Deferred, Queue, QueueState};
 use crate::format::delivery_state::RequeueState;
+use crate::queue::context::QueueContext;
+use crate::queue::observer::QueueEvent;
+use crate::queue::segments::read_ahead::Read;
+use crate::queue::{Deferred, Queue, QueueState};
 
 /// A turn ends with the dead letter that reaches this size.
 const TURN_BYTES: u64 = 4 << 20;
@@ -18,7 +18,7 @@ const TURN_BYTES: u64 = 4 << 20;
 impl Queue {
     /// Logs the death of a message that stays in the queue only until it has been read.
     #[inline(never)]
-    pub(super) fn record_unread_dead_letter(
+    pub(in crate::queue) fn record_unread_dead_letter(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
@@ -40,7 +40,7 @@ impl Queue {
 
     /// Passes on the next dead letters, up to one that must be fetched.
     #[inline]
-    pub(super) fn read_dead_letters(
+    pub(in crate::queue) fn read_dead_letters(
         &self,
         context: &QueueContext,
         now: Timestamp,

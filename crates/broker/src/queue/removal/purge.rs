@@ -8,12 +8,12 @@ use broker_core::queue::{ChannelId, EntryId, QueueMachine, RemovalReason};
 use broker_core::settings::QueueSettings;
 use broker_core::{ConsumerTag, Timestamp};
 
-use super::context::QueueContext;
-use super::observer::QueueEvent;
-use super::{Deferred, Queue, QueueRole};
 use crate::base::limits::DISPATCH_SLICE;
 use crate::base::{clock, offload};
 use crate::format::message_ref::MessageRef;
+use crate::queue::context::QueueContext;
+use crate::queue::observer::QueueEvent;
+use crate::queue::{Deferred, Queue, QueueRole};
 
 impl Queue {
     /// Removes the ready messages and returns their number.

@@ -24,14 +24,14 @@ use broker_core::queue::{Entry, EntryId, EntryState, RemovalReason, WorkRecord};
 use parking_lot::{Mutex, MutexGuard};
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
-use super::context::QueueContext;
-use super::{Queue, QueueDriver, QueueState};
 use crate::base::guarded_disk::{HeldQueueLock, while_loading_queue};
 use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
 use crate::format::ids::first_id_after;
 use crate::format::message_ref::{MessageRef, pack_stored};
+use crate::queue::context::QueueContext;
+use crate::queue::{Queue, QueueDriver, QueueState};
 
 /// How long a thread waits for a queue's lock before another takes over its other tasks.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(20);
@@ -62,7 +62,7 @@ impl DerefMut for StateGuard<'_> {
 }
 
 impl StateLock {
-    pub(super) fn new(state: QueueState) -> Self {
+    pub(in crate::queue) fn new(state: QueueState) -> Self {
         Self(Mutex::new(state))
     }
 
@@ -278,7 +278,7 @@ impl QueueState {
     }
 
     /// Marks the messages up to this log index as redelivered.
-    pub(super) fn mark_redelivered_up_to(&mut self, handed_out_index: u64) {
+    pub(in crate::queue) fn mark_redelivered_up_to(&mut self, handed_out_index: u64) {
         if handed_out_index == 0 {
             return;
         }
@@ -299,7 +299,7 @@ impl QueueState {
     }
 
     /// Returns whether a message is marked as redelivered although no record of it says so.
-    pub(super) fn has_unlogged_marks(&self) -> bool {
+    pub(in crate::queue) fn has_unlogged_marks(&self) -> bool {
         // Every live message before a marked one has been acquired or marked too, unless it was
         // scheduled.
         let live = self.machine.live_from(EntryId(0));

@@ -20,26 +20,26 @@ use broker_core::metadata::GroupId;
 use broker_core::queue::{DispatchBudget, DispatchEnd, Effect, EntryId};
 use broker_core::settings::QueueKind;
 
-use super::context::QueueContext;
 use super::lost_deliveries::UnackedRecords;
 use super::requeue_streak::RequeueStreak;
-use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
+use crate::queue::context::QueueContext;
+use crate::queue::{Deferred, Queue, QueueState};
 
 /// After this many checks without a commit, the awaited records no longer hold messages back.
 const STALLED_CHECKS_MAX: u32 = 50;
 
 /// What a leader tracks about its recent records of delivery states.
 #[derive(Default)]
-pub(super) struct DeliveryRecords {
+pub(in crate::queue) struct DeliveryRecords {
     /// The latest uncommitted record of each message that must wait for it.
     awaited: BTreeMap<EntryId, DeliveryState>,
     stalled_checks: u32,
     requeues: RequeueStreak,
     /// Whether the queue is in `QueueContext::queues_to_check`.
     is_listed: bool,
-    pub(super) unacked: UnackedRecords,
+    pub(in crate::queue) unacked: UnackedRecords,
 }
 
 impl DeliveryRecords {
@@ -50,7 +50,7 @@ impl DeliveryRecords {
 
 impl QueueState {
     /// Holds a message back until this record of it is committed.
-    pub(super) fn await_record(&mut self, id: EntryId, record: DeliveryState) {
+    pub(in crate::queue) fn await_record(&mut self, id: EntryId, record: DeliveryState) {
         let records = self.clients.records.get_or_insert_default();
         records.awaited.insert(id, record);
     }
@@ -78,7 +78,7 @@ impl QueueState {
 impl Queue {
     /// Returns whether some ready message may have to wait for a record.
     #[inline]
-    pub(super) fn may_hold_back(&self, state: &QueueState) -> bool {
+    pub(in crate::queue) fn may_hold_back(&self, state: &QueueState) -> bool {
         if self.kind != QueueKind::Quorum {
             return false;
         }
@@ -89,7 +89,7 @@ impl Queue {
 
     /// Dispatches one message at a time, up to the first that waits for a record.
     #[inline(never)]
-    pub(super) fn dispatch_recorded(
+    pub(in crate::queue) fn dispatch_recorded(
         self: &Arc<Self>,
         context: &QueueContext,
         now: Timestamp,
@@ -236,7 +236,7 @@ impl Queue {
 
     /// Has the queue checked periodically, if it needs that. Called at the end of a turn.
     #[inline]
-    pub(super) fn schedule_checks(
+    pub(in crate::queue) fn schedule_checks(
         &self,
         context: &QueueContext,
         now: Timestamp,

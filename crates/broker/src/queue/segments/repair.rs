@@ -5,10 +5,10 @@ use broker_core::queue::EntryId;
 use bytes::Bytes;
 use storage::{Item, Location, StorageError, Tier};
 
-use super::context::QueueContext;
-use super::{Queue, QueueState};
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::message_ref::{LoadedBlob, MessageRef};
+use crate::queue::context::QueueContext;
+use crate::queue::{Queue, QueueState};
 
 /// The most messages in one step of a repair.
 const BATCH_MESSAGES_MAX: usize = 4_096;

@@ -9,13 +9,13 @@ use broker_core::flow::{DiskPass, ParkLocation};
 use broker_core::{Refusal, Timestamp};
 use bytes::Bytes;
 
-use super::admission::Load;
+use super::Load;
 use super::commit_turn::CommitTurn;
-use super::context::QueueContext;
 use crate::client::channel_state::ChannelState;
 use crate::client::spill::SpillSpan;
 use crate::format::batch::{self, EntryMeta, NewMessage};
 use crate::log::completion::Completion;
+use crate::queue::context::QueueContext;
 
 /// The content of a parked message, shared by all queues that it waits for. Its bytes are counted
 /// until the last of them has taken it.

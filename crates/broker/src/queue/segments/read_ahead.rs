@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use storage::{Location, SegmentBuffer, Tier};
 use tokio::sync::{Semaphore, SetOnce, oneshot};
 
-use super::Queue;
-use super::context::{QueueContext, READ_AHEAD_BYTES};
 use crate::base::clock;
 use crate::format::message_ref::LoadedBlob;
+use crate::queue::Queue;
+use crate::queue::context::{QueueContext, READ_AHEAD_BYTES};
 
 /// The most fetches at a time, in which each started MiB counts as one.
 const FETCHES_MAX: u32 = 32;
@@ -33,7 +33,7 @@ const RESULT_LIFETIME: Duration = Duration::from_secs(2);
 pub(crate) type FetchEnd = Arc<SetOnce<()>>;
 
 /// Bounds the threads and the memory of a node's fetches.
-pub(super) struct ColdReads(Arc<Semaphore>);
+pub(in crate::queue) struct ColdReads(Arc<Semaphore>);
 
 impl Default for ColdReads {
     fn default() -> Self {
@@ -48,11 +48,11 @@ pub(crate) struct ReadAhead {
     paged: Window,
     fetch: Option<Fetch>,
     /// The messages that have been read for the current dispatch slice, in order.
-    pub(super) offered: VecDeque<(EntryId, LoadedBlob)>,
+    pub(in crate::queue) offered: VecDeque<(EntryId, LoadedBlob)>,
     /// Why the last unreadable message could not be read.
-    pub(super) error: Option<String>,
+    pub(in crate::queue) error: Option<String>,
     /// The same state for dead letters, which are elsewhere in the segments than the next deliveries.
-    pub(super) dead_letters: Option<Box<ReadAhead>>,
+    pub(in crate::queue) dead_letters: Option<Box<ReadAhead>>,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ struct Fetch {
 }
 
 /// The result of reading a stored message.
-pub(super) enum Read {
+pub(in crate::queue) enum Read {
     Loaded(LoadedBlob),
     /// It is being fetched, and the queue will run again.
     Pending(FetchEnd),
@@ -117,14 +117,14 @@ impl ReadAhead {
     }
 
     /// Takes a message that was read when it was offered, and drops the earlier ones, which were declined.
-    pub(super) fn take_offered(&mut self, entry: EntryId) -> Option<LoadedBlob> {
+    pub(in crate::queue) fn take_offered(&mut self, entry: EntryId) -> Option<LoadedBlob> {
         let mut offered = std::iter::from_fn(|| self.offered.pop_front());
         offered.find_map(|(id, loaded)| (id == entry).then_some(loaded))
     }
 
     /// Frees the buffers of a queue without consumers. Returns whether nothing else is left: the next
     /// `basic.get` must still know of a fetch.
-    pub(super) fn release(&mut self) -> bool {
+    pub(in crate::queue) fn release(&mut self) -> bool {
         (self.stored, self.paged) = Default::default();
         self.fetch.is_none() && self.dead_letters.is_none()
     }
@@ -132,7 +132,7 @@ impl ReadAhead {
 
 impl Queue {
     /// Reads a stored message unless that would wait for the disk. The queue must be locked.
-    pub(super) fn read_or_fetch(
+    pub(in crate::queue) fn read_or_fetch(
         &self,
         context: &QueueContext,
         ahead: &mut ReadAhead,

@@ -3,9 +3,9 @@
 use broker_core::Timestamp;
 use broker_core::queue::{EntryId, RemovalReason};
 
-use super::Queue;
-use super::context::QueueContext;
 use crate::format::message_ref::LoadedBlob;
+use crate::queue::Queue;
+use crate::queue::context::QueueContext;
 
 impl Queue {
     /// Returns the id that the next message of a transient queue gets.

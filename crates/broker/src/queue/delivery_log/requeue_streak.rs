@@ -1,4 +1,4 @@
-//! Detects consumers that keep requeuing, for `delivery_records`.
+//! Detects consumers that keep requeuing, for `records`.
 
 use broker_core::{Millis, Timestamp};
 

@@ -6,7 +6,7 @@
 //! queue overfull that has capacity, which would hold its publishers until it drains to its resume
 //! capacity. The estimate therefore subtracts that overlap.
 
-use super::admission::Load;
+use super::Load;
 
 #[derive(Debug, Default)]
 pub(super) struct SizeEstimate {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::admission::Load;
+use super::Load;
 use super::readers::Readers;
 use crate::client::channel_state::ChannelState;
 use crate::client::signals::Signal;
@@ -31,7 +31,7 @@ pub(crate) struct CommitTurn {
     /// The commit's messages for this queue.
     pub(crate) load: Load,
     /// The queue's readers when the wait began.
-    pub(super) readers: Readers,
+    pub(in crate::queue) readers: Readers,
     state: Mutex<TurnState>,
 }
 

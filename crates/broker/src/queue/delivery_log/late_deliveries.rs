@@ -1,15 +1,15 @@
 //! Covers the deliveries of a replicated queue with groups that are far ahead of older messages.
 //!
-//! A delivery watermark (`delivery_watermark`) covers all messages up to a point in the log. For a
+//! A delivery watermark (`watermark`) covers all messages up to a point in the log. For a
 //! small group behind a large backlog, that would flag the whole backlog as redelivered after a
 //! failover. Such a *late* message is instead logged by itself, as [`RequeueState::MaybeDelivered`],
 //! and delivered when that is committed. One commit serves the next few hundred.
 
 use broker_core::queue::EntryId;
 
-use super::context::QueueContext;
-use super::{Queue, QueueState};
 use crate::format::delivery_state::{DeliveryState, RequeueState};
+use crate::queue::context::QueueContext;
+use crate::queue::{Queue, QueueState};
 
 /// The number of upcoming messages that are logged together.
 const LOGGED_AHEAD_MESSAGES: u64 = 256;
@@ -31,7 +31,7 @@ impl QueueState {
     }
 
     /// Lets the machine deliver this message if a committed record covers it. Returns whether it may.
-    pub(super) fn exempt_if_recorded(&mut self, id: EntryId) -> bool {
+    pub(in crate::queue) fn exempt_if_recorded(&mut self, id: EntryId) -> bool {
         let is_covered =
             self.machine.has_groups() && self.has_covering_record(id) && !self.awaits_record(id);
         if is_covered {
@@ -61,7 +61,7 @@ impl QueueState {
 impl Queue {
     /// Handles a next message that the committed watermark does not cover. Returns true if it may be
     /// delivered all the same. Otherwise it is covered by the next commit.
-    pub(super) fn cover_next(
+    pub(in crate::queue) fn cover_next(
         &self,
         context: &QueueContext,
         state: &mut QueueState,

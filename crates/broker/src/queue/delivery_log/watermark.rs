@@ -21,21 +21,21 @@ use std::sync::Arc;
 use broker_core::metadata::GroupId;
 use broker_core::queue::{EntryId, QueueMachine};
 
-use super::context::QueueContext;
-use super::{Deferred, Queue, QueueState};
 use crate::format::checkpoint::{WATERMARK_AHEAD, WATERMARK_MARGIN};
 use crate::format::ids::{first_id_after, index_of};
 use crate::format::message_ref::MessageRef;
 use crate::log::RemovedMessages;
+use crate::queue::context::QueueContext;
+use crate::queue::{Deferred, Queue, QueueState};
 
 /// The least number of messages that a new watermark covers, however far apart they are in the log.
 /// At least this many can be delivered per commit.
 const WATERMARK_AHEAD_MESSAGES: usize = 256;
 
 #[derive(Debug, Default)]
-pub(super) struct UncommittedState {
+pub(in crate::queue) struct UncommittedState {
     /// Removals that have not been passed to the group yet. That happens at the end of the turn.
-    pub(super) removals: RemovedMessages,
+    pub(in crate::queue) removals: RemovedMessages,
     /// The last watermark that was staged under this leadership.
     staged_watermark: u64,
     /// The last watermark that was committed.
@@ -71,14 +71,14 @@ impl UncommittedState {
 
 impl QueueState {
     /// Returns the first entry id that the committed watermark does not cover.
-    pub(super) fn first_uncovered(&self) -> EntryId {
+    pub(in crate::queue) fn first_uncovered(&self) -> EntryId {
         let own = self.uncommitted.as_deref();
         EntryId(first_id_after(own.map_or(0, |own| own.reach_index)))
     }
 
     /// Holds back the uncovered messages, and the returned ones, which wait for the commit of their
-    /// counts (`delivery_records`).
-    pub(super) fn hold_back_uncovered(&mut self) {
+    /// counts (`records`).
+    pub(in crate::queue) fn hold_back_uncovered(&mut self) {
         let first = self.first_uncovered();
         self.machine.hold_back(first);
     }
@@ -86,7 +86,7 @@ impl QueueState {
     /// Extends the reach to an arriving message if it is the first after the watermark. Call before
     /// the message is enqueued.
     #[inline(never)]
-    pub(super) fn extend_reach(&mut self, id: EntryId) {
+    pub(in crate::queue) fn extend_reach(&mut self, id: EntryId) {
         let own = self.uncommitted.get_or_insert_default();
         own.on_arrival(index_of(id));
         self.hold_back_uncovered();
@@ -95,13 +95,13 @@ impl QueueState {
     /// Marks the messages within the reach of the watermark as redelivered. A queue that is not
     /// replicated needs the reach too: after an idle period, it delivers before the next watermark is
     /// on disk.
-    pub(super) fn mark_redelivered(&mut self) {
+    pub(in crate::queue) fn mark_redelivered(&mut self) {
         self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
     }
 
     /// Marks the messages that an earlier leader may have delivered as redelivered. Called when
     /// this node becomes the leader.
-    pub(super) fn take_over(&mut self) {
+    pub(in crate::queue) fn take_over(&mut self) {
         self.mark_redelivered();
         if self.machine.has_groups() && !self.has_taken_over() {
             self.mark_recorded_deliveries();
@@ -114,7 +114,7 @@ impl QueueState {
     }
 
     #[inline]
-    pub(super) fn has_taken_over(&self) -> bool {
+    pub(in crate::queue) fn has_taken_over(&self) -> bool {
         let own = self.uncommitted.as_deref();
         own.is_some_and(|own| own.has_taken_over)
     }
@@ -135,7 +135,7 @@ fn reach_of(mark_index: u64, machine: &QueueMachine<MessageRef>) -> u64 {
 impl Queue {
     /// Stages the next watermark if one is due. `entry` is being delivered, or waits for a
     /// watermark.
-    pub(super) fn advance_watermark(
+    pub(in crate::queue) fn advance_watermark(
         &self,
         context: &QueueContext,
         state: &mut QueueState,
@@ -167,7 +167,7 @@ impl Queue {
 
     /// Stages a watermark for the head of the queue if one is due, before a client takes messages.
     /// Returns whether the committed watermark does not cover the head yet.
-    pub(super) fn cover_head(&self, context: &QueueContext, group: GroupId) -> bool {
+    pub(in crate::queue) fn cover_head(&self, context: &QueueContext, group: GroupId) -> bool {
         let next = context
             .groups
             .status(group)

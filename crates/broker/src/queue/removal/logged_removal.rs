@@ -12,12 +12,12 @@ use broker_core::queue::{EntryId, EntryState, KeyDecisions, RemovalReason};
 use parking_lot::Mutex;
 use storage::StorageError;
 
-use super::context::QueueContext;
-use super::observer::QueueEvent;
-use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::format::batch::RemovalRequest;
 use crate::format::message_ref::MessageRef;
+use crate::queue::context::QueueContext;
+use crate::queue::observer::QueueEvent;
+use crate::queue::{Deferred, Queue, QueueState};
 use crate::stats::history::{REMOVALS_KEPT_MAX, RemovalCause};
 
 /// How many results a node remembers. A request is repeated only within seconds.

@@ -8,10 +8,10 @@ use broker_core::metadata::QueueDeleteReason;
 use broker_core::{Millis, Timestamp};
 use tokio::time::{Instant, sleep};
 
-use super::context::QueueContext;
-use super::{Deferred, NO_DEADLINE, Queue, QueueState};
 use crate::base::clock;
 use crate::base::limits::METADATA_MS_MAX;
+use crate::queue::context::QueueContext;
+use crate::queue::{Deferred, NO_DEADLINE, Queue, QueueState};
 
 /// A standalone node applies a deletion within this time, or has failed. See `hold_deletion`.
 const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
@@ -139,7 +139,11 @@ impl Queue {
     }
 
     /// Starts the deletion of an auto-delete queue that has no consumer left.
-    pub(super) fn auto_delete_if_unused(&self, state: &mut QueueState, deferred: &mut Deferred) {
+    pub(in crate::queue) fn auto_delete_if_unused(
+        &self,
+        state: &mut QueueState,
+        deferred: &mut Deferred,
+    ) {
         if self.auto_delete && !state.deleted && state.machine.counts().consumers == 0 {
             state.mark_deleting(clock::now());
             deferred.delete_reason = Some(QueueDeleteReason::AutoDeleted);
@@ -159,7 +163,7 @@ impl QueueState {
     }
 
     /// Records that the queue's deletion has been decided.
-    pub(super) fn mark_deleting(&mut self, now: Timestamp) {
+    pub(in crate::queue) fn mark_deleting(&mut self, now: Timestamp) {
         self.deleting_until = self.deleting_until.max(now + DELETION_TIMEOUT);
     }
 }

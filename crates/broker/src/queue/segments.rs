@@ -1,0 +1,9 @@
+//! A queue's messages on disk: loading them after a start, reading them for deliveries, and
+//! repairing those that cannot be read.
+
+pub(super) mod lazy_load;
+pub(super) mod preload_progress;
+pub(super) mod read_ahead;
+pub(crate) mod repair;
+pub(crate) mod repair_schedule;
+pub(super) mod unreadable;
