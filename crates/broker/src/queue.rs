@@ -70,7 +70,7 @@ use self::changes::RecordedIn;
 use self::consumers::LazyClients;
 use self::context::QueueContext;
 use self::dead_letter::OutgoingDeadLetters;
-use self::delivery_log::watermark::UncommittedState;
+use self::delivery_log::{DeliveryLog, RedeliveryMarks};
 use self::history::Initiator;
 use self::log_throttle::LogThrottles;
 use self::removal::QueueRemovals;
@@ -166,7 +166,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         arrivals: None,
         dead_letters: None,
         scratch: ScratchLists::default(),
-        uncommitted: None,
+        delivery_log: DeliveryLog::default(),
         next_transient_id: 1,
         deadline: NO_DEADLINE,
         arrived: Load::default(),
@@ -177,8 +177,7 @@ fn empty_state(record: &QueueRecord, memory: &MemoryTree) -> StateLock {
         awaits_removal: false,
         stats_dirty: false,
         changed_in: RecordedIn::default(),
-        has_marked: false,
-        has_skipped_marks: false,
+        marks: RedeliveryMarks::default(),
         unloaded: None,
     })
 }
@@ -220,7 +219,7 @@ pub(crate) struct QueueState {
     /// Dead letters that wait to be published.
     pub(crate) dead_letters: Option<Box<OutgoingDeadLetters>>,
     scratch: ScratchLists,
-    uncommitted: Option<Box<UncommittedState>>,
+    delivery_log: DeliveryLog,
     next_transient_id: u64,
     /// When the queue's timer is due, or [`NO_DEADLINE`].
     deadline: Timestamp,
@@ -241,10 +240,7 @@ pub(crate) struct QueueState {
     pub(crate) stats_dirty: bool,
     /// When the queue was last recorded in `QueueContext::changes`.
     changed_in: RecordedIn,
-    /// Whether messages have been marked as redelivered because a watermark covered them.
-    has_marked: bool,
-    /// Whether scheduled messages may have been left out of that.
-    has_skipped_marks: bool,
+    marks: RedeliveryMarks,
     /// The segments that have not been loaded since the start.
     unloaded: Option<Box<Unloaded>>,
 }

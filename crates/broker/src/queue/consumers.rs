@@ -15,7 +15,6 @@ use broker_core::{ConsumerTag, Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::context::QueueContext;
-use super::delivery_log::records::DeliveryRecords;
 use super::demand::DemandSignal;
 use super::history::Initiator;
 use super::{Deferred, Queue, QueueRole};
@@ -45,8 +44,6 @@ pub(crate) struct QueueClients {
     pub(crate) traffic: QueueTraffic,
     /// The time with messages ready and every consumer at its prefetch.
     pub(crate) at_prefetch: Stopwatch,
-    /// Present only while deliveries have to be logged, or wait for the log.
-    pub(super) records: Option<Box<DeliveryRecords>>,
     /// Present only while a federation link watches the queue.
     pub(super) demand: Option<Box<DemandSignal>>,
 }

@@ -248,7 +248,7 @@ impl QueueState {
         self.clients.take_all();
         self.deadline = super::NO_DEADLINE;
         self.read_ahead = None;
-        self.uncommitted = None;
+        self.delivery_log.reset();
         self.clear_republish_progress();
     }
 }

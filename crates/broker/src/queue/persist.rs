@@ -1,92 +1,17 @@
-//! Logs what happens to a durable queue's messages after they are enqueued: delivery watermarks,
-//! requeues and removals. `format::checkpoint` explains how recovery uses them.
+//! Logs what happens to a durable queue's messages after they are enqueued: requeues and removals.
+//! `delivery_log` covers deliveries, and `format::checkpoint` explains how recovery uses all three.
 
 use std::sync::Arc;
 
-use broker_core::metadata::GroupId;
 use broker_core::queue::{Delivery, EntryId, Expiry, RemovalReason};
 
 use super::context::QueueContext;
 use super::observer::QueueEvent;
 use super::{Deferred, Queue, QueueState};
-use crate::format::checkpoint::CheckpointState;
 use crate::format::delivery_state::{DeliveryState, RequeueState};
-use crate::format::ids::index_of;
 use crate::format::message_ref::MessageRef;
 
 impl Queue {
-    /// Logs a new watermark if this delivery needs one, so that the message is marked `redelivered`
-    /// after a crash.
-    fn log_watermark_if_due(
-        &self,
-        context: &QueueContext,
-        checkpoint: &mut CheckpointState,
-        delivery: &Delivery<MessageRef>,
-    ) {
-        let Some(group) = self.driver.group() else {
-            return;
-        };
-        if !delivery.content.is_logged() {
-            return;
-        }
-        if let Some(up_to_index) = checkpoint.record_delivery(index_of(delivery.entry)) {
-            context
-                .groups
-                .log_delivery_watermark(group, self.id, up_to_index);
-        }
-    }
-
-    /// Returns the queue's group if deliveries need a watermark that is not in the log yet. The
-    /// caller must wait for that group before the first delivery.
-    pub(super) fn needs_first_watermark(&self, context: &QueueContext) -> Option<GroupId> {
-        let group = self.driver.group()?;
-        if self.driver.is_replicated() {
-            return (context.leads(self.driver) && self.cover_head(context, group))
-                .then_some(group);
-        }
-        let mut state = self.lock()?;
-        if state.checkpoint.has_logged_watermark() {
-            return None;
-        }
-        let newest = state.machine.last_id().map_or(0, index_of);
-        if let Some(up_to_index) = state.checkpoint.record_delivery(newest) {
-            context
-                .groups
-                .log_delivery_watermark(group, self.id, up_to_index);
-        }
-        Some(group)
-    }
-
-    /// Clears the watermark at a clean shutdown, when all unacked messages have been requeued with
-    /// their exact counts.
-    pub(crate) fn clear_watermark(&self, context: &QueueContext) {
-        let Some(group) = self.driver.group() else {
-            return;
-        };
-        if !context.leads(self.driver) {
-            return;
-        }
-        let Some(mut state) = self.lock_unloaded() else {
-            return;
-        };
-        self.withdraw_unused(context, &mut state, |_, _| true);
-        // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
-        // keeps its watermark too, and so does one whose `redelivered` flags depend on it, such as
-        // those of a connection that has not closed in time.
-        if state.unloaded.is_none()
-            && !state.machine.has_unacked()
-            && !state.has_unlogged_marks()
-            && !state
-                .clients
-                .channels
-                .values()
-                .any(|channel| channel.connection.is_remote())
-            && state.checkpoint.watermark() > 0
-        {
-            context.groups.log_delivery_watermark(group, self.id, 0);
-        }
-    }
-
     /// Loads about one segment. Returns whether there may be more. A read error is left to
     /// `finish_loading`, which logs it and fails the node.
     pub(crate) fn load_some(&self) -> bool {
@@ -196,7 +121,7 @@ impl Queue {
         state.scratch.removed().push(id);
         if self.driver.is_replicated() {
             let delivery_state = state.checkpoint.delivery_state_of(id.0);
-            let removals = &mut state.uncommitted.get_or_insert_default().removals;
+            let removals = state.delivery_log.removals_or_default();
             removals.add(id, content, expiry, delivery_state);
         }
         state
@@ -211,7 +136,7 @@ impl Queue {
         }
         let gone = state.scratch.removed();
         if let (Some(group), false) = (self.driver.group(), gone.is_empty()) {
-            let ended = state.uncommitted.as_mut().map(|own| &mut own.removals);
+            let ended = state.delivery_log.removals_mut();
             context.groups.log_removal(group, self.id, gone, ended);
             gone.clear();
         }

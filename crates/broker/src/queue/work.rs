@@ -97,9 +97,8 @@ impl Queue {
         state.machine.take_departed_records(|record| {
             if is_replicated {
                 state
-                    .uncommitted
-                    .get_or_insert_default()
-                    .removals
+                    .delivery_log
+                    .removals_or_default()
                     .records
                     .push(record);
             }
@@ -112,11 +111,7 @@ impl Queue {
             && let Some(group) = self.driver.group()
         {
             let mut gone = std::mem::take(state.scratch.removed());
-            let ended = state
-                .uncommitted
-                .as_mut()
-                .filter(|_| has_removals)
-                .map(|own| &mut own.removals);
+            let ended = state.delivery_log.removals_mut().filter(|_| has_removals);
             // The driver may not have handled the removal of a duplicate yet. Logging it twice is harmless.
             let removed = decisions
                 .forgotten

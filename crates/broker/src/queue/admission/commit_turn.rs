@@ -31,7 +31,7 @@ pub(crate) struct CommitTurn {
     /// The commit's messages for this queue.
     pub(crate) load: Load,
     /// The queue's readers when the wait began.
-    pub(in crate::queue) readers: Readers,
+    pub(super) readers: Readers,
     state: Mutex<TurnState>,
 }
 

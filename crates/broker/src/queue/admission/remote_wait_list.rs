@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::Load;
 
 /// The most messages of one channel that are reported.
-pub(in crate::queue) const REPORTED_MAX: usize = 64;
+pub(super) const REPORTED_MAX: usize = 64;
 /// A report expires after this time. A node repeats its reports four times a second.
 const REPORT_LIFETIME: Millis = Millis(1_500);
 /// A reservation expires after this time. Its message was then discarded with its channel, or timed
@@ -43,7 +43,7 @@ pub(crate) struct CapacityGrant {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::queue) struct RemoteWaitList {
+pub(super) struct RemoteWaitList {
     channels: FxHashMap<ChannelId, RemoteWaiter>,
     /// The channels that have a message without a grant, in order of their turns.
     turns: VecDeque<ChannelId>,
@@ -61,7 +61,7 @@ struct RemoteWaiter {
 
 impl RemoteWaitList {
     /// Returns whether there are no reports and no reservations.
-    pub(in crate::queue) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.reservations.is_empty()
     }
 
@@ -71,12 +71,12 @@ impl RemoteWaitList {
     }
 
     /// Returns the load that was granted but has not arrived.
-    pub(in crate::queue) fn reserved(&self) -> Load {
+    pub(super) fn reserved(&self) -> Load {
         self.reserved
     }
 
     /// Records a report. Returns the last grant again if the node has not seen it.
-    pub(in crate::queue) fn report(
+    pub(super) fn report(
         &mut self,
         node: u64,
         report: ParkedReport,
@@ -163,7 +163,7 @@ impl RemoteWaitList {
     }
 
     /// Removes reports that were not repeated, and reservations that were not used.
-    pub(in crate::queue) fn expire(&mut self, now: Timestamp) {
+    pub(super) fn expire(&mut self, now: Timestamp) {
         let reservations = self.reservations.iter();
         let unused = reservations.take_while(|(at, _)| now.since(*at) > RESERVATION_LIFETIME);
         self.release_reservations(unused.count() as u64);

@@ -1,6 +1,6 @@
 //! Covers the deliveries of a replicated queue with groups that are far ahead of older messages.
 //!
-//! A delivery watermark (`watermark`) covers all messages up to a point in the log. For a
+//! A delivery watermark covers all messages up to a point in the log. For a
 //! small group behind a large backlog, that would flag the whole backlog as redelivered after a
 //! failover. Such a *late* message is instead logged by itself, as [`RequeueState::MaybeDelivered`],
 //! and delivered when that is committed. One commit serves the next few hundred.

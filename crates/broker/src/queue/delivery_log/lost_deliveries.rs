@@ -49,7 +49,7 @@ const COMMITS_AHEAD_MAX: u32 = 64;
 
 /// Which deliveries of a queue have to be recorded or counted.
 #[derive(Default)]
-pub(in crate::queue) struct UnackedRecords {
+pub(super) struct UnackedRecords {
     /// Whether the records from before the crash or the change of leader are yet to be counted.
     has_uncounted: bool,
     commits_ahead_left: u32,
@@ -107,7 +107,7 @@ fn is_unacked(record: &DeliveryState) -> bool {
 
 impl QueueState {
     fn unacked_records(&mut self) -> &mut UnackedRecords {
-        &mut self.clients.records.get_or_insert_default().unacked
+        &mut self.delivery_log.records_or_default().unacked
     }
 
     fn is_recorded_as_unacked(&self, id: EntryId) -> bool {
@@ -313,7 +313,7 @@ impl Queue {
         state: &mut QueueState,
         which: impl Fn(&QueueState, EntryId) -> bool,
     ) {
-        if state.clients.records.is_none() {
+        if state.delivery_log.records().is_none() {
             return;
         }
         for id in std::mem::take(&mut state.unacked_records().ahead) {

@@ -32,14 +32,14 @@ const STALLED_CHECKS_MAX: u32 = 50;
 
 /// What a leader tracks about its recent records of delivery states.
 #[derive(Default)]
-pub(in crate::queue) struct DeliveryRecords {
+pub(super) struct DeliveryRecords {
     /// The latest uncommitted record of each message that must wait for it.
     awaited: BTreeMap<EntryId, DeliveryState>,
     stalled_checks: u32,
     requeues: RequeueStreak,
     /// Whether the queue is in `QueueContext::queues_to_check`.
     is_listed: bool,
-    pub(in crate::queue) unacked: UnackedRecords,
+    pub(super) unacked: UnackedRecords,
 }
 
 impl DeliveryRecords {
@@ -51,24 +51,24 @@ impl DeliveryRecords {
 impl QueueState {
     /// Holds a message back until this record of it is committed.
     pub(in crate::queue) fn await_record(&mut self, id: EntryId, record: DeliveryState) {
-        let records = self.clients.records.get_or_insert_default();
+        let records = self.delivery_log.records_or_default();
         records.awaited.insert(id, record);
     }
 
     pub(super) fn awaits_record(&self, id: EntryId) -> bool {
-        let records = self.clients.records.as_deref();
+        let records = self.delivery_log.records();
         records.is_some_and(|records| records.awaited.contains_key(&id))
     }
 
     fn has_unlogged_removals_in_recovery(&mut self) -> bool {
-        let records = self.clients.records.as_deref();
+        let records = self.delivery_log.records();
         let mut effects = self.scratch.effects().iter();
         records.is_some_and(|records| records.unacked.is_recovering())
             && effects.any(|effect| matches!(effect, Effect::Removed { .. }))
     }
 
     fn may_overtake_returned(&self, now: Timestamp) -> bool {
-        let records = self.clients.records.as_deref();
+        let records = self.delivery_log.records();
         self.machine.has_returned()
             && !self.machine.has_groups()
             && records.is_some_and(|records| records.requeues.is_long(now))
@@ -82,7 +82,7 @@ impl Queue {
         if self.kind != QueueKind::Quorum {
             return false;
         }
-        let records = state.clients.records.as_deref();
+        let records = state.delivery_log.records();
         records.is_some_and(DeliveryRecords::may_hold_back)
             || self.driver.is_replicated() && state.machine.has_returned()
     }
@@ -101,7 +101,7 @@ impl Queue {
         let mut effects = state.scratch.effects().iter();
         if effects.any(|effect| matches!(effect, Effect::Returned { .. })) {
             if self.driver.is_replicated() && state.machine.has_waiting_consumer() {
-                let records = state.clients.records.get_or_insert_default();
+                let records = state.delivery_log.records_or_default();
                 records.requeues.add_turn(now);
             }
             // The caller executes the effects, which stages their records, and calls again.
@@ -177,7 +177,7 @@ impl Queue {
         {
             return watermark_group;
         }
-        let records = state.clients.records.as_deref();
+        let records = state.delivery_log.records();
         let has_records = records.is_some();
         if records.is_some_and(|records| records.unacked.has_uncounted()) {
             self.run(context, now, &mut state, deferred);
@@ -217,7 +217,7 @@ impl Queue {
                     .machine
                     .on_removals_committed(now, std::iter::once(id));
             }
-            if let Some(records) = &mut state.clients.records
+            if let Some(records) = state.delivery_log.records_mut()
                 && records.awaited.get(&id) == Some(&record)
             {
                 records.awaited.remove(&id);
@@ -245,8 +245,8 @@ impl Queue {
         if self.kind != QueueKind::Quorum {
             return;
         }
-        if self.tracks_unacked(state) || state.clients.records.is_some() {
-            let records = state.clients.records.get_or_insert_default();
+        if self.tracks_unacked(state) || state.delivery_log.records().is_some() {
+            let records = state.delivery_log.records_or_default();
             records.unacked.on_turn(now, !records.is_listed);
             self.list_for_check(context, records);
         }
@@ -265,11 +265,11 @@ impl Queue {
             return;
         };
         if state.deleted || self.has_stepped_down(context, &state) {
-            // The records are discarded with the queue's other clients.
+            // The records are discarded by the deletion or the step-down.
             return;
         }
         let needs_check = self.check_unacked(context, now, &mut state);
-        let records = state.clients.records.get_or_insert_default();
+        let records = state.delivery_log.records_or_default();
         records.is_listed = false;
         records.stalled_checks += u32::from(!records.awaited.is_empty());
         if records.stalled_checks > STALLED_CHECKS_MAX {
@@ -280,7 +280,12 @@ impl Queue {
         } else if needs_check || !records.awaited.is_empty() || records.requeues.is_running(now) {
             self.list_for_check(context, records);
         } else if !records.may_hold_back() {
-            state.clients.records = None;
+            if self.driver.is_replicated() {
+                state.delivery_log.discard_records();
+            } else {
+                // The records are all that it holds.
+                state.delivery_log.reset();
+            }
         }
     }
 }

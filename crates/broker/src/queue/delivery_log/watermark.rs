@@ -1,4 +1,5 @@
-//! The delivery watermark of a replicated queue, and the leader's other uncommitted state.
+//! The delivery watermark. A queue that is not replicated waits only for its first one
+//! (`format::checkpoint`). A replicated queue has the following rule.
 //!
 //! Deliveries are not logged, but a new leader must set `redelivered` on every message that its
 //! predecessor may have delivered. The leader therefore logs a *watermark*, which is a log index,
@@ -19,12 +20,11 @@
 use std::sync::Arc;
 
 use broker_core::metadata::GroupId;
-use broker_core::queue::{EntryId, QueueMachine};
+use broker_core::queue::{Delivery, EntryId, QueueMachine};
 
-use crate::format::checkpoint::{WATERMARK_AHEAD, WATERMARK_MARGIN};
+use crate::format::checkpoint::{CheckpointState, WATERMARK_AHEAD, WATERMARK_MARGIN};
 use crate::format::ids::{first_id_after, index_of};
 use crate::format::message_ref::MessageRef;
-use crate::log::RemovedMessages;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueState};
 
@@ -33,9 +33,7 @@ use crate::queue::{Deferred, Queue, QueueState};
 const WATERMARK_AHEAD_MESSAGES: usize = 256;
 
 #[derive(Debug, Default)]
-pub(in crate::queue) struct UncommittedState {
-    /// Removals that have not been passed to the group yet. That happens at the end of the turn.
-    pub(in crate::queue) removals: RemovedMessages,
+pub(super) struct Watermark {
     /// The last watermark that was staged under this leadership.
     staged_watermark: u64,
     /// The last watermark that was committed.
@@ -48,7 +46,23 @@ pub(in crate::queue) struct UncommittedState {
     has_taken_over: bool,
 }
 
-impl UncommittedState {
+impl Watermark {
+    /// Returns whether the delivery of `entry` calls for the next watermark.
+    #[inline]
+    pub(super) fn is_due(&self, entry: EntryId) -> bool {
+        index_of(entry) + WATERMARK_MARGIN > self.staged_watermark
+    }
+
+    /// Returns the next watermark, which covers `entry`. The caller must log it.
+    pub(super) fn stage(&mut self, entry: EntryId, machine: &QueueMachine<MessageRef>) -> u64 {
+        let ahead = machine
+            .live_from(entry)
+            .take(WATERMARK_AHEAD_MESSAGES)
+            .last();
+        self.staged_watermark = index_of(ahead.map_or(entry, |last| last.id)) + WATERMARK_AHEAD;
+        self.staged_watermark
+    }
+
     /// Handles a committed watermark. `last_index` is that of the newest message that the state
     /// machine has seen.
     fn on_committed(&mut self, up_to_index: u64, last_index: u64) {
@@ -72,8 +86,10 @@ impl UncommittedState {
 impl QueueState {
     /// Returns the first entry id that the committed watermark does not cover.
     pub(in crate::queue) fn first_uncovered(&self) -> EntryId {
-        let own = self.uncommitted.as_deref();
-        EntryId(first_id_after(own.map_or(0, |own| own.reach_index)))
+        let watermark = self.delivery_log.watermark();
+        EntryId(first_id_after(
+            watermark.map_or(0, |watermark| watermark.reach_index),
+        ))
     }
 
     /// Holds back the uncovered messages, and the returned ones, which wait for the commit of their
@@ -87,8 +103,16 @@ impl QueueState {
     /// the message is enqueued.
     #[inline(never)]
     pub(in crate::queue) fn extend_reach(&mut self, id: EntryId) {
-        let own = self.uncommitted.get_or_insert_default();
-        own.on_arrival(index_of(id));
+        let watermark = self.delivery_log.watermark_or_default();
+        watermark.on_arrival(index_of(id));
+        self.hold_back_uncovered();
+    }
+
+    /// Lets the machine deliver the messages that a committed watermark covers.
+    pub(super) fn commit_watermark(&mut self, up_to_index: u64) {
+        self.checkpoint.raise_watermark(up_to_index);
+        let watermark = self.delivery_log.watermark_or_default();
+        watermark.on_committed(up_to_index, self.machine.last_id().map_or(0, index_of));
         self.hold_back_uncovered();
     }
 
@@ -107,16 +131,16 @@ impl QueueState {
             self.mark_recorded_deliveries();
         }
         self.hold_back_uncovered();
-        let own = self.uncommitted.get_or_insert_default();
-        if !std::mem::replace(&mut own.has_taken_over, true) {
+        let watermark = self.delivery_log.watermark_or_default();
+        if !std::mem::replace(&mut watermark.has_taken_over, true) {
             self.start_recovery();
         }
     }
 
     #[inline]
     pub(in crate::queue) fn has_taken_over(&self) -> bool {
-        let own = self.uncommitted.as_deref();
-        own.is_some_and(|own| own.has_taken_over)
+        let watermark = self.delivery_log.watermark();
+        watermark.is_some_and(|watermark| watermark.has_taken_over)
     }
 }
 
@@ -133,6 +157,78 @@ fn reach_of(mark_index: u64, machine: &QueueMachine<MessageRef>) -> u64 {
 }
 
 impl Queue {
+    /// Logs a new watermark if this delivery needs one, so that the message is marked `redelivered`
+    /// after a crash.
+    pub(in crate::queue) fn log_watermark_if_due(
+        &self,
+        context: &QueueContext,
+        checkpoint: &mut CheckpointState,
+        delivery: &Delivery<MessageRef>,
+    ) {
+        let Some(group) = self.driver.group() else {
+            return;
+        };
+        if !delivery.content.is_logged() {
+            return;
+        }
+        if let Some(up_to_index) = checkpoint.record_delivery(index_of(delivery.entry)) {
+            context
+                .groups
+                .log_delivery_watermark(group, self.id, up_to_index);
+        }
+    }
+
+    /// Returns the queue's group if deliveries need a watermark that is not in the log yet. The
+    /// caller must wait for that group before the first delivery.
+    pub(super) fn needs_first_watermark(&self, context: &QueueContext) -> Option<GroupId> {
+        let group = self.driver.group()?;
+        if self.driver.is_replicated() {
+            return (context.leads(self.driver) && self.cover_head(context, group))
+                .then_some(group);
+        }
+        let mut state = self.lock()?;
+        if state.checkpoint.has_logged_watermark() {
+            return None;
+        }
+        let newest = state.machine.last_id().map_or(0, index_of);
+        if let Some(up_to_index) = state.checkpoint.record_delivery(newest) {
+            context
+                .groups
+                .log_delivery_watermark(group, self.id, up_to_index);
+        }
+        Some(group)
+    }
+
+    /// Clears the watermark at a clean shutdown, when all unacked messages have been requeued with
+    /// their exact counts.
+    pub(crate) fn clear_watermark(&self, context: &QueueContext) {
+        let Some(group) = self.driver.group() else {
+            return;
+        };
+        if !context.leads(self.driver) {
+            return;
+        }
+        let Some(mut state) = self.lock_unloaded() else {
+            return;
+        };
+        self.withdraw_unused(context, &mut state, |_, _| true);
+        // An unloaded queue keeps the watermark of the previous run. A queue with remote channels
+        // keeps its watermark too, and so does one whose `redelivered` flags depend on it, such as
+        // those of a connection that has not closed in time.
+        if state.unloaded.is_none()
+            && !state.machine.has_unacked()
+            && !state.has_unlogged_marks()
+            && !state
+                .clients
+                .channels
+                .values()
+                .any(|channel| channel.connection.is_remote())
+            && state.checkpoint.watermark() > 0
+        {
+            context.groups.log_delivery_watermark(group, self.id, 0);
+        }
+    }
+
     /// Stages the next watermark if one is due. `entry` is being delivered, or waits for a
     /// watermark.
     pub(in crate::queue) fn advance_watermark(
@@ -141,33 +237,25 @@ impl Queue {
         state: &mut QueueState,
         entry: EntryId,
     ) {
-        let own = state.uncommitted.get_or_insert_default();
-        let (Some(group), true) = (
-            self.driver.group(),
-            index_of(entry) + WATERMARK_MARGIN > own.staged_watermark,
-        ) else {
+        let watermark = state.delivery_log.watermark_or_default();
+        let (Some(group), true) = (self.driver.group(), watermark.is_due(entry)) else {
             return;
         };
         if !context.leads(self.driver) {
             // A watermark staged now would count as staged under this node's next leadership.
             return;
         }
-        let ahead = state
-            .machine
-            .live_from(entry)
-            .take(WATERMARK_AHEAD_MESSAGES)
-            .last();
-        own.staged_watermark = index_of(ahead.map_or(entry, |last| last.id)) + WATERMARK_AHEAD;
-        state.checkpoint.raise_watermark(own.staged_watermark);
+        let up_to_index = watermark.stage(entry, &state.machine);
+        state.checkpoint.raise_watermark(up_to_index);
         context
             .groups
-            .log_delivery_watermark(group, self.id, own.staged_watermark);
+            .log_delivery_watermark(group, self.id, up_to_index);
         context.groups.flush_group(group);
     }
 
     /// Stages a watermark for the head of the queue if one is due, before a client takes messages.
     /// Returns whether the committed watermark does not cover the head yet.
-    pub(in crate::queue) fn cover_head(&self, context: &QueueContext, group: GroupId) -> bool {
+    fn cover_head(&self, context: &QueueContext, group: GroupId) -> bool {
         let next = context
             .groups
             .status(group)
@@ -192,12 +280,7 @@ impl Queue {
         up_to_index: u64,
         deferred: &mut Deferred,
     ) {
-        self.with_state(|state| {
-            state.checkpoint.raise_watermark(up_to_index);
-            let own = state.uncommitted.get_or_insert_default();
-            own.on_committed(up_to_index, state.machine.last_id().map_or(0, index_of));
-            state.hold_back_uncovered();
-        });
+        self.with_state(|state| state.commit_watermark(up_to_index));
         self.with_machine(context, deferred, |_, _, _| {});
         // The length limits have spared messages for consumers that may have left since.
         self.enforce_rules(context, deferred);
@@ -210,27 +293,27 @@ mod tests {
 
     #[test]
     fn only_the_first_message_after_a_watermark_extends_its_reach() {
-        let mut own = UncommittedState::default();
-        own.on_arrival(5);
-        assert_eq!(own.reach_index, 0, "no watermark is committed");
-        own.on_committed(100, 5);
-        own.on_arrival(100);
-        assert_eq!(own.reach_index, 100);
-        own.on_arrival(500);
-        own.on_arrival(900);
-        own.on_committed(100, 900);
-        assert_eq!(own.reach_index, 500 + WATERMARK_MARGIN);
+        let mut watermark = Watermark::default();
+        watermark.on_arrival(5);
+        assert_eq!(watermark.reach_index, 0, "no watermark is committed");
+        watermark.on_committed(100, 5);
+        watermark.on_arrival(100);
+        assert_eq!(watermark.reach_index, 100);
+        watermark.on_arrival(500);
+        watermark.on_arrival(900);
+        watermark.on_committed(100, 900);
+        assert_eq!(watermark.reach_index, 500 + WATERMARK_MARGIN);
     }
 
     #[test]
     fn a_message_that_followed_the_watermark_limits_its_reach_even_if_it_is_gone() {
         // The state machine does not know a message that it has refused.
         for (arrived, known) in [(101, 5), (5, 101)] {
-            let mut own = UncommittedState::default();
-            own.on_arrival(arrived);
-            own.on_committed(100, known);
-            own.on_arrival(900);
-            assert_eq!(own.reach_index, 100 + WATERMARK_MARGIN);
+            let mut watermark = Watermark::default();
+            watermark.on_arrival(arrived);
+            watermark.on_committed(100, known);
+            watermark.on_arrival(900);
+            assert_eq!(watermark.reach_index, 100 + WATERMARK_MARGIN);
         }
     }
 }

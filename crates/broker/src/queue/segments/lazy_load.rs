@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{Entry, EntryId, EntryState, RemovalReason, WorkRecord};
+use broker_core::queue::{Entry, EntryId, RemovalReason, WorkRecord};
 use parking_lot::{Mutex, MutexGuard};
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
@@ -28,7 +28,6 @@ use crate::base::guarded_disk::{HeldQueueLock, while_loading_queue};
 use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
-use crate::format::ids::first_id_after;
 use crate::format::message_ref::{MessageRef, pack_stored};
 use crate::queue::context::QueueContext;
 use crate::queue::{Queue, QueueDriver, QueueState};
@@ -275,43 +274,6 @@ impl QueueState {
         if let Some(counted) = self.checkpoint.delivery_state_of(item.id) {
             counted.restore(&mut self.machine, EntryId(item.id));
         }
-    }
-
-    /// Marks the messages up to this log index as redelivered.
-    pub(in crate::queue) fn mark_redelivered_up_to(&mut self, handed_out_index: u64) {
-        if handed_out_index == 0 {
-            return;
-        }
-        let (end, now) = (EntryId(first_id_after(handed_out_index)), clock::now());
-        let handed_out: Vec<EntryId> = self
-            .machine
-            .live_from(EntryId(0))
-            .take_while(|entry| entry.id < end)
-            .filter(|entry| entry.acquired_count == 0)
-            .filter(|entry| !matches!(entry.state, EntryState::Scheduled { until } if until > now))
-            .map(|entry| entry.id)
-            .collect();
-        self.has_marked |= !handed_out.is_empty();
-        self.has_skipped_marks |= self.machine.has_work_state();
-        for id in handed_out {
-            self.machine.mark_maybe_delivered(id);
-        }
-    }
-
-    /// Returns whether a message is marked as redelivered although no record of it says so.
-    pub(in crate::queue) fn has_unlogged_marks(&self) -> bool {
-        // Every live message before a marked one has been acquired or marked too, unless it was
-        // scheduled.
-        let live = self.machine.live_from(EntryId(0));
-        let is_in_order = !self.has_skipped_marks;
-        let mut acquired = live
-            .take_while(|entry| entry.acquired_count > 0 || !is_in_order)
-            .filter(|entry| entry.acquired_count > 0);
-        self.has_marked
-            && acquired.any(|entry| {
-                let record = self.checkpoint.delivery_state_of(entry.id.0);
-                record.is_none_or(|record| record.acquired_count == 0)
-            })
     }
 }
 
