@@ -92,3 +92,6 @@ impl DeliveryLog {
         state.records.get_or_insert_default()
     }
 }
+
+#[cfg(test)]
+mod tests;

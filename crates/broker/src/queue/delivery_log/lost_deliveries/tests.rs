@@ -4,18 +4,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use broker_core::flow::FlowPolicy;
-use broker_core::metadata::{GroupId, NodeId, QueueId, QueueRecord};
-use broker_core::queue::{ChannelId, Entry};
-use broker_core::settings::{QueueKind, QueueSettings};
-use broker_core::{QueueName, VhostName};
-use storage::{Location, Storage};
+use broker_core::metadata::GroupId;
+use broker_core::queue::ChannelId;
+use broker_core::settings::QueueSettings;
+use storage::Storage;
 
 use super::*;
 use crate::base::data_dir::DataDir;
 use crate::client::flow::{FlowControl, FlowOptions};
 use crate::client::trace::Firehose;
-use crate::format::message_ref::MessageRef;
 use crate::queue::QueueRole;
+use crate::queue::delivery_log::tests::{quorum_record, stored_entry};
 use crate::queue::{Deferred, QueueDriver};
 
 fn context(dir: &Path) -> Arc<QueueContext> {
@@ -34,33 +33,11 @@ fn limited() -> QueueSettings {
 
 /// Returns a quorum queue with the stored messages 1 to `count`.
 fn queue(context: &QueueContext, settings: QueueSettings, count: u64) -> Arc<Queue> {
-    let record = QueueRecord {
-        id: QueueId(7),
-        vhost: VhostName::new("/"),
-        name: QueueName::new("q"),
-        kind: QueueKind::Quorum,
-        durable: true,
-        exclusive_owner: None,
-        declared_by: None,
-        is_default_dead_letter_queue: false,
-        auto_delete: false,
-        arguments: Default::default(),
-        group: 0,
-        home: NodeId(0),
-        policy: None,
-        operator_policy: None,
-        paused: settings.paused,
-        settings: Arc::new(settings),
-    };
+    let record = quorum_record(settings);
     let role = QueueRole::of(&record, &context.flow.memory);
     let queue = Queue::new(&record, role, QueueDriver::Logged(GroupId(1)));
     for id in 1..=count {
-        let content = MessageRef::Stored(Location {
-            segment: 1,
-            offset: 32 * id as u32,
-            len: 8,
-        });
-        let entry = Entry::new(EntryId(id), content, 8);
+        let entry = stored_entry(EntryId(id), 32 * id as u32);
         assert!(queue.lock().unwrap().machine.restore(entry));
     }
     Arc::new(queue)
