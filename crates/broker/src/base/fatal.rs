@@ -13,13 +13,8 @@ pub(crate) struct NodeFailure {
 }
 
 impl NodeFailure {
-    /// Marks the node as failed after a storage error.
-    pub(crate) fn fail(&self, why: &str) {
-        self.fail_with(FatalError::Other(why.to_owned()));
-    }
-
     /// Marks the node as failed. Only the first reason is kept.
-    pub(crate) fn fail_with(&self, error: FatalError) {
+    pub(crate) fn fail(&self, error: FatalError) {
         let why = error.to_string();
         if self.reason.set(error).is_ok() {
             tracing::error!(why, "the node failed and no longer accepts work");

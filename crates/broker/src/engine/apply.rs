@@ -159,7 +159,7 @@ impl StateMachine for QueueGroupMachine {
 
     fn fail(&self, why: FatalError) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.fail(why);
+            engine.context.fail_with(why);
         }
     }
 }

@@ -36,7 +36,7 @@ impl StateMachine for MetadataMachine {
 
     fn fail(&self, why: FatalError) {
         if let Some(engine) = self.engine.upgrade() {
-            engine.fail(why);
+            engine.context.fail_with(why);
         }
     }
 

@@ -25,13 +25,6 @@ use crate::queue::{Queue, QueueDriver, QueueRole};
 use crate::stats::history::Subject;
 
 impl Engine {
-    /// Fails the node. It accepts no more work and closes all connections.
-    pub(super) fn fail(&self, why: cluster::FatalError) {
-        let context = &self.context;
-        context.failure.fail_with(why);
-        context.close_connections(context.failure.refusal(), |_| true);
-    }
-
     /// Registers a newly declared queue. In a cluster, messages for it may have arrived already and
     /// are restored first.
     pub(crate) fn add_declared_queue(&self, queue: Queue) -> Arc<Queue> {
@@ -79,7 +72,8 @@ impl Engine {
     /// Stops this node if it runs fewer groups than its cluster needs.
     pub(crate) fn require_groups(&self, needed: u32) {
         if needed > self.group_count {
-            self.fail(too_few_groups(self.group_count, needed));
+            self.context
+                .fail_with(too_few_groups(self.group_count, needed));
         }
     }
 

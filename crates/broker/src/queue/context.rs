@@ -255,6 +255,11 @@ impl QueueContext {
 
     /// Fails the node after a storage error. It accepts no more work and closes all connections.
     pub(crate) fn fail(&self, why: &str) {
+        self.fail_with(cluster::FatalError::Other(why.to_owned()));
+    }
+
+    /// Like [`Self::fail`], for an error of any kind.
+    pub(crate) fn fail_with(&self, why: cluster::FatalError) {
         self.failure.fail(why);
         self.close_connections(self.failure.refusal(), |_| true);
     }
