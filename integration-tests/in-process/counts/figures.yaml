@@ -4,28 +4,28 @@
 rustc: rustc 1.95.0 (59807616e 2026-04-14)
 processor: x86_64
 instructions:
-  'channel: ack 1,000 at once': 42.9
-  'channel: ack one by one': 163.3
-  'channel: confirm, in batches of 64': 107.9
-  'codec: decode a publish of 1 KiB': 1004.0
-  'codec: decode a publish of 16 B': 1004.0
-  'codec: decode an ack': 222.0
-  'codec: encode a deliver of 1 KiB': 1052.0
-  'codec: encode a deliver of 16 B': 938.0
-  'engine: app, varied messages': 27289.2
-  'engine: durable classic, an ack each': 4839.5
-  'engine: publish to nowhere': 764.8
-  'engine: quorum, confirms, ack for 64': 4445.2
-  'engine: quorum, the same in rows': 3073.1
-  'engine: transient, an ack each': 3784.3
-  'engine: transient, automatic ack': 2798.8
-  'journal: append a record of 1 KiB': 3211.0
-  'journal: append a record of 64 B': 2470.9
-  'queue: a life without acks, classic': 922.7
-  'queue: a life, classic': 1196.5
-  'queue: a life, quorum': 1209.8
-  'queue: a life, quorum, 100,000 deep': 1798.3
-  'queue: settle 1,000 at once': 274.1
-  'route: direct, one of 10,000': 962.0
-  'route: topic, none of 10,000': 2315.0
-  'route: topic, one of 10,000': 3214.0
+  'channel: ack 1,000 at once': 44.9
+  'channel: ack one by one': 154.2
+  'channel: confirm, in batches of 64': 72.5
+  'codec: decode a publish of 1 KiB': 1045.0
+  'codec: decode a publish of 16 B': 1045.0
+  'codec: decode an ack': 242.0
+  'codec: encode a deliver of 1 KiB': 884.0
+  'codec: encode a deliver of 16 B': 770.0
+  'engine: app, varied messages': 19341.4
+  'engine: durable classic, an ack each': 4233.3
+  'engine: publish to nowhere': 582.1
+  'engine: quorum, confirms, ack for 64': 3993.0
+  'engine: quorum, the same in rows': 2666.0
+  'engine: transient, an ack each': 3187.0
+  'engine: transient, automatic ack': 2332.3
+  'journal: append a record of 1 KiB': 3026.9
+  'journal: append a record of 64 B': 2307.2
+  'queue: a life without acks, classic': 637.9
+  'queue: a life, classic': 892.5
+  'queue: a life, quorum': 905.1
+  'queue: a life, quorum, 100,000 deep': 1340.2
+  'queue: settle 1,000 at once': 255.5
+  'route: direct, one of 10,000': 874.0
+  'route: topic, none of 10,000': 1977.0
+  'route: topic, one of 10,000': 2797.0
