@@ -1,7 +1,6 @@
 //! The task of one link: runs it, and runs it again after a failure.
 
 use std::panic::AssertUnwindSafe;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,7 +84,8 @@ impl<L: Link> Runner<L> {
         let (stop, context) = self.context(started_at, is_retry);
         let link = self.link.clone();
         let end = {
-            let mut run = pin!(AssertUnwindSafe(link.run(&context)).catch_unwind());
+            // Boxed, like the clean-up, so that a link needs little memory between attempts.
+            let mut run = Box::pin(AssertUnwindSafe(link.run(&context)).catch_unwind());
             tokio::select! {
                 result = &mut run => match result {
                     Ok(Ok(())) => AttemptEnd::Finished,
@@ -163,7 +163,7 @@ impl<L: Link> Runner<L> {
 
     async fn clean_up(&self, started_at: Instant) {
         let (_stop, context) = self.context(started_at, false);
-        let cleaning = timeout(CLEAN_UP_MAX, self.link.clean_up(&context));
+        let cleaning = timeout(CLEAN_UP_MAX, Box::pin(self.link.clean_up(&context)));
         // A link that has nothing to delete succeeds even if the node is stopping.
         let cleaned = tokio::select! {
             biased;

@@ -10,6 +10,7 @@ mod properties;
 mod rewrite;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use amqp::Table;
@@ -405,7 +406,7 @@ impl Link for Shovel {
         let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;
         let deadline = definition.lifetime.map(|span| context.started_at() + span);
         if deadline.is_none_or(|deadline| Instant::now() < deadline) {
-            let forwarding = self.forward(context, definition, deadline);
+            let forwarding = pin!(self.forward(context, definition, deadline));
             let end = self.stop(context).guard(forwarding).await;
             if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
                 self.pause(context).await?;

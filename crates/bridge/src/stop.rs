@@ -5,6 +5,7 @@
 //! that, any number of times. So the stop is stored as soon as the link is *at risk*, and cleared when
 //! the link recovers. An attempt that finds it takes nothing.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use broker_core::MetadataChange;
@@ -31,9 +32,11 @@ impl<'a> Stop<'a> {
     }
 
     /// Runs an attempt unless the stop is stored. An attempt that ends at risk leaves it stored.
+    ///
+    /// The attempt is borrowed, because this future would have space for three copies of an owned one.
     pub(crate) async fn guard<T>(
         &self,
-        attempt: impl Future<Output = Result<T, LinkError>>,
+        attempt: Pin<&mut impl Future<Output = Result<T, LinkError>>>,
     ) -> Result<T, LinkError> {
         if self.is_stored() {
             return Err(LinkError::near_delivery_limit());

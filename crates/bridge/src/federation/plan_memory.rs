@@ -77,3 +77,22 @@ impl PlanMemory {
         granted
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::federation::FederationLink;
+    use crate::link::Link;
+    use crate::runner::Runner;
+
+    fn size_of_result<A, R>(_function: impl FnOnce(A) -> R) -> usize {
+        size_of::<R>()
+    }
+
+    #[test]
+    fn the_task_of_a_link_and_its_attempt_fit_into_the_charge() {
+        let task = size_of_result(Runner::<FederationLink>::run);
+        let attempt = size_of_result(|(link, context)| FederationLink::run(link, context));
+        assert!((task + attempt) as u64 <= LINK_BYTES, "{task} + {attempt}");
+    }
+}

@@ -1,6 +1,7 @@
 //! The link of a federated queue. It consumes from the upstream only while the local queue is empty
 //! and has a consumer that is waiting.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -70,7 +71,7 @@ pub(super) async fn run(
         stop.clear().await?;
         is_restarted.store(false, Ordering::Relaxed);
     }
-    let end = stop.guard(forward(link, queue, context)).await;
+    let end = stop.guard(pin!(forward(link, queue, context))).await;
     if end.as_ref().is_err_and(LinkError::is_near_delivery_limit) {
         stop.store().await?;
     }
