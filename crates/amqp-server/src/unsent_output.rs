@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use broker::{OutboxSpill, SpilledBlock};
 use bytes::Buf;
-use tokio::task::spawn_blocking;
 
 use crate::outbox::FrameOutbox;
 use crate::write_buffer::WriteBuffer;
@@ -25,7 +24,7 @@ impl UnsentOutput {
     pub(crate) async fn load_next(&mut self) -> io::Result<()> {
         self.current.clear();
         if let Some(block) = self.spilled.pop_front() {
-            *self.current.inline() = spawn_blocking(move || block.read()).await??;
+            *self.current.inline() = Box::pin(block.take()).await?;
         } else if self.unspilled.has_remaining() {
             self.current = std::mem::take(&mut self.unspilled);
         }
@@ -56,10 +55,9 @@ async fn move_to_file(
     buffer: &mut WriteBuffer,
     file: &Arc<OutboxSpill>,
 ) -> io::Result<Vec<SpilledBlock>> {
-    let (output, file) = (Arc::new(std::mem::take(buffer)), file.clone());
+    let output = Arc::new(std::mem::take(buffer));
     let shared = output.clone();
-    let written = spawn_blocking(move || file.write(&shared.slices())).await;
-    written
-        .unwrap_or_else(|error| Err(error.into()))
+    file.on_thread(move |file| file.write(&shared.slices()))
+        .await
         .inspect_err(|_| *buffer = Arc::unwrap_or_clone(output))
 }

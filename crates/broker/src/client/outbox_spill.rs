@@ -11,6 +11,8 @@ use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 
 use crate::base::data_dir::DataDir;
 use crate::base::offload;
@@ -20,12 +22,16 @@ use crate::base::open_file::OpenFile;
 const BLOCK_BYTES: usize = 64 << 10;
 /// The most bytes of the file.
 const FILE_BYTES_MAX: u64 = 4 << 30;
+/// The most threads that wait for the file. No budget covers a thread's stack and heap, and hundreds of
+/// sockets can fill at once.
+const THREADS_MAX: usize = 4;
 
 /// A node's file of spilled output.
 #[derive(Debug)]
 pub struct OutboxSpill {
     dir: DataDir,
     blocks: Mutex<Blocks>,
+    threads: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -49,7 +55,24 @@ impl OutboxSpill {
         Arc::new(Self {
             dir,
             blocks: Mutex::default(),
+            threads: Arc::new(Semaphore::new(THREADS_MAX)),
         })
+    }
+
+    /// Runs an access to the file on a blocking thread, when it has its turn.
+    ///
+    /// # Errors
+    /// Those of `access`, or the runtime is stopping.
+    pub async fn on_thread<T: Send + 'static>(
+        self: &Arc<Self>,
+        access: impl FnOnce(&Arc<Self>) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        // The semaphore is never closed.
+        let permit = self.threads.clone().acquire_owned().await;
+        let spill = self.clone();
+        // The permit goes with the access, which continues if this future is dropped.
+        let (result, _permit) = spawn_blocking(move || (access(&spill), permit)).await?;
+        result
     }
 
     /// Writes `output` to the file, and returns its blocks in order. It can wait for the disk.
@@ -106,11 +129,16 @@ impl Blocks {
 }
 
 impl SpilledBlock {
-    /// Reads the block. It can wait for the disk.
+    /// Reads the block, and frees its space.
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn read(&self) -> io::Result<Vec<u8>> {
+    pub async fn take(self) -> io::Result<Vec<u8>> {
+        let spill = self.spill.clone();
+        spill.on_thread(move |_| self.read()).await
+    }
+
+    fn read(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.len];
         self.spill.file()?.read_exact_at(&mut bytes, self.offset)?;
         Ok(bytes)
