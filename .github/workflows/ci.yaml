@@ -1,5 +1,5 @@
 # Tests each push, runs the slow tests each night, and publishes the release of a tag.
-# The steps only call scripts; docs/contributing.md describes them.
+# The steps only call scripts; config/packaging/README.md describes them.
 name: CI
 
 on:
