@@ -14,7 +14,8 @@ HEAD = """\
 
 Every key with its default. [Configuration](../getting-started/configuration.md) explains the
 sources, the units and which keys are reloaded. `sluicemq explain KEY` prints the same text,
-with the value in effect.
+with the value in effect. A key's [scope](configuration-rules.md#settings-in-a-cluster) is local
+unless another is given.
 """
 TABLE_HEAD = "| Key | Default | Description |\n|---|---|---|"
 
@@ -37,7 +38,7 @@ def _rows(section: str, body: str) -> list[str]:
     lines = [line.strip() for line in body.splitlines() if line.strip()]
     for is_comment, group in groupby(lines, lambda line: line.startswith("#")):
         if is_comment:
-            description = _prose([line[2:] for line in group])
+            description = _prose([line[2:] for line in group]).replace(" Scope: local.", "")
             continue
         entries = [line.split(": ", 1) for line in group]
         keys = "<br>".join(f"`{section}.{key}`" for key, _ in entries)
