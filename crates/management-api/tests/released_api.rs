@@ -1,5 +1,5 @@
 //! Every public item of release 0.3.0. If this file does not compile, a change breaks programs that
-//! use the library: correct the change, not this file. `docs/contributing.md` has the rules.
+//! use the library: correct the change, not this file. `crates/README.md` has the rules.
 //!
 //! The hidden module `risk_checks` is not part of the API.
 

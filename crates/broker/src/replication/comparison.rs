@@ -1,5 +1,5 @@
 //! Compares this member's live messages with those of the other members, and corrects its replica
-//! where it differs from the majority. `docs/internals/snapshots.md` has the rules.
+//! where it differs from the majority. `crates/broker/snapshots.md` has the rules.
 //!
 //! A `round` finds candidates by `digest`, and judges them by their `presence` on all members. Then
 //! this member applies its `correction`, and records the `disputes` that need an operator. What it

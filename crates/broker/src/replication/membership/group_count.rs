@@ -3,7 +3,7 @@
 //! `quorum.groups` says how many groups this node *runs*. The metadata says how many are *in use*
 //! (`broker_core::metadata::ReplicaGroups`), and only those get queues. Nodes send each other a
 //! [`GroupReport`]. From the reports, the metadata leader records the first number, and adds groups
-//! once all nodes run them. A node that runs too few stops. `docs/internals/replication.md` explains
+//! once all nodes run them. A node that runs too few stops. `crates/broker/replication.md` explains
 //! why this is safe.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
