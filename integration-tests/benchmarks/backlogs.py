@@ -6,6 +6,8 @@
 `growing`        Backlogs grow in 5,000 queues, while another queue's consumer keeps up.
 `stalled-read`   The volume stalls while consumers read messages that are not cached.
 `out-of-order`   A grouped and a scheduled backlog drain from disk, compared with a plain one.
+                 `scheduled` drains while it becomes due, and `paced` is a plain backlog that
+                 is consumed at that rate. `overdue` is all due before its consumer starts.
 `draining`       Backlogs that are not cached drain, from 1 queue and from 100.
 `fanout`         Small messages fill 50 queues, at a watermark of 307 MiB.
 `start-memory`   A node starts with 3 million tiny messages, at a watermark of 128 MiB.
@@ -37,6 +39,8 @@ SMALL_JOURNAL = ["storage.journal_file_size=16MiB", "storage.journal_cap=64MiB"]
 STALL_SECONDS, POLL_SECONDS = 5, 0.05
 DECLARING_CONNECTIONS = 50
 OUT_OF_ORDER_MESSAGES = 30_000
+# Scheduled messages become due during the second period of this length after publishing starts.
+DUE_MS = 3000
 # The volume of the deep queue is larger by this for each message. What is written takes memory.
 DEEP_MESSAGE_BYTES = 128
 
@@ -141,22 +145,31 @@ async def out_of_order(start: Start) -> str:
         "plain": ("other", lambda nth: nth),
         "ordered": ("key", lambda _: str(random.randrange(1000))),
         "fair": ("key", lambda nth: str(nth * 10 // count)),
-        "scheduled": ("x-opt-delivery-time", lambda _: due + random.randrange(3000)),
+        "scheduled": ("x-opt-delivery-time", lambda _: due + random.randrange(DUE_MS)),
     }
+    kinds |= {"paced": kinds["plain"], "overdue": kinds["scheduled"]}
+    # One ack a millisecond wakes the queue as often as the delivery times do.
+    pace = f"--ack-every {count // DUE_MS} --consume-rate {count * 1000 // DUE_MS}"
+    paced = DRAIN.replace("--ack-every 1", pace)
     figures = []
     async with start([]) as bench:
         for kind, (header, value) in kinds.items():
             arguments: dict[str, str | int] = {"x-memory-limit": 8 * MIB, "x-memory-high-water": 1}
             arguments |= {"x-group-header": "key"} if header == "key" else {}
             arguments |= {"x-group-max-unacked": 0} if kind == "fair" else {}
-            due = int(time.time() * 1000) + 3000
+            due = int(time.time() * 1000) + DUE_MS
             async with connected(bench.nodes[0].listeners["amqp"]) as client:
                 await client.declare(kind, arguments)
                 for first in range(0, count, 1000):
                     headers = [{header: value(nth)} for nth in range(first, first + 1000)]
                     await client.publish_once([kind] * len(headers), headers)
+            if kind == "overdue":
+                cpu = bench.cpu_seconds()
+                await asyncio.sleep((due + DUE_MS) / 1000 - time.time())
+                figures.append(f"becoming due took {bench.cpu_seconds() - cpu:.2f} s of CPU")
+            consumer = paced if kind == "paced" else DRAIN
             read, cpu = bench.read_mib(), bench.cpu_seconds()
-            await bench.load(f"{DRAIN} --queue {kind} --messages {count}")
+            await bench.load(f"{consumer} --queue {kind} --messages {count}")
             read, cpu = bench.read_mib() - read, bench.cpu_seconds() - cpu
             figures.append(f"{kind} read {read:.1f} MiB in {cpu:.2f} s of CPU")
     return "; ".join(figures)
