@@ -293,19 +293,26 @@ impl SegmentStore {
         first: &Location,
         bytes_max: usize,
     ) -> Result<SegmentBuffer> {
-        let (path, held) = (self.files.path(key), self.store(key.0));
+        // Formatting the path costs almost as much as a small read from the page cache.
+        let path = || self.files.path(key);
+        let held = self.store(key.0);
         if held.is_some_and(|held| held.accounting.lock().is_adopted(first.segment)) {
-            return self.read_records(&SegmentFile::adopted(key, path, file), first, bytes_max);
+            return self.read_records(&SegmentFile::adopted(key, path(), file), first, bytes_max);
         }
         let least = format::ITEM_HEADER_BYTES as usize + first.len as usize;
         let mut len = bytes_max.max(least);
         if len > UNCHECKED_READ_BYTES_MAX {
-            let file_bytes = file.len().during("stat", &path)?;
+            let file_bytes = file.len().during("stat", &path())?;
             len = len.min(file_bytes.saturating_sub(first.offset.into()) as usize);
         }
         let mut bytes = vec![0; len];
-        let read =
-            read_full_at(&*file, &mut bytes, u64::from(first.offset)).during("read", &path)?;
+        let read = read_full_at(&*file, &mut bytes, u64::from(first.offset)).map_err(|source| {
+            StorageError::Io {
+                doing: "read",
+                path: path(),
+                source,
+            }
+        })?;
         bytes.truncate(read);
         Ok(SegmentBuffer {
             segment: first.segment,
