@@ -158,10 +158,7 @@ impl Fifo {
 
 /// The staleness test for the FIFO of a level. It relies on no message entering that FIFO twice.
 fn is_stale_in_level<C: ContentHandle>(table: &MessageTable<C>) -> impl Fn(TablePosition) -> bool {
-    |place| {
-        let message = table.get(place);
-        message.is_none_or(|message| message.state != State::Ready)
-    }
+    |place| table.state_at(place) != Some(State::Ready)
 }
 
 /// The returned messages of a quorum queue. A message may leave out of order and be returned again

@@ -27,7 +27,7 @@ use std::collections::VecDeque;
 use super::counts::Amount;
 use super::entry::EntryId;
 use super::handle::{ContentHandle, PackedHandle};
-use super::message::Message;
+use super::message::{Message, State};
 use chunk::Chunk;
 use packed::{PackedCells, PackedRow};
 pub(super) use range::RangeCursor;
@@ -386,6 +386,15 @@ impl<C: ContentHandle> MessageTable<C> {
 
     pub(super) fn get(&self, place: TablePosition) -> Option<Cow<'_, Message<C>>> {
         self.at(self.locate(place)?).map(|(_, message)| message)
+    }
+
+    /// Returns the state of a live message. Unlike `get`, it does not decode a packed chunk.
+    pub(super) fn state_at(&self, place: TablePosition) -> Option<State> {
+        let cell_index = self.locate(place)?;
+        if self.chunks[cell_index.chunk].is_packed() {
+            return Some(State::Ready);
+        }
+        self.at(cell_index).map(|(_, message)| message.state)
     }
 
     pub(super) fn get_mut(&mut self, place: TablePosition) -> Option<&mut Message<C>> {

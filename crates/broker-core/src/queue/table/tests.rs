@@ -35,6 +35,17 @@ fn finds_each_message_by_place_and_by_id() {
 }
 
 #[test]
+fn reports_states_in_packed_and_unpacked_chunks() {
+    let (mut table, places) = filled(300);
+    table.remove(places[130]);
+    table.get_mut(places[131]).unwrap().state = State::Delayed;
+    assert!(table.chunks[0].is_packed());
+    let states = [5, 130, 131, 132].map(|nth| table.state_at(places[nth]));
+    let ready = Some(State::Ready);
+    assert_eq!(states, [ready, None, Some(State::Delayed), ready]);
+}
+
+#[test]
 fn a_stuck_message_keeps_little_more_than_itself() {
     let (mut table, places) = filled(1);
     let stuck = places[0];
