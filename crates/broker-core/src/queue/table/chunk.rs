@@ -113,7 +113,12 @@ impl<C: ContentHandle> Chunk<C> {
     pub(super) fn find(&self, id: EntryId) -> Option<(usize, u8)> {
         match &self.cells {
             Cells::Dense(cells) => {
-                let index = cells.binary_search_by_key(&id, |cell| cell.id).ok()?;
+                // Ids are often consecutive, and each step of a search may miss the CPU's cache.
+                let guess = id.0.wrapping_sub(self.first_id.0) as usize;
+                let index = match cells.get(guess) {
+                    Some(cell) if cell.id == id => guess,
+                    _ => cells.binary_search_by_key(&id, |cell| cell.id).ok()?,
+                };
                 cells[index].message.as_ref()?;
                 Some((index, index as u8))
             }

@@ -46,6 +46,15 @@ fn reports_states_in_packed_and_unpacked_chunks() {
 }
 
 #[test]
+fn finds_consecutive_ids_before_and_after_a_gap() {
+    let mut table = MessageTable::new();
+    let places = [10, 11, 12, 14, 15].map(|id| push(&mut table, EntryId(id), message(id)));
+    table.remove(places[1]);
+    let found = [11, 12, 13, 14].map(|id| table.look_up(EntryId(id)));
+    assert_eq!(found, [None, Some(places[2]), None, Some(places[3])]);
+}
+
+#[test]
 fn a_stuck_message_keeps_little_more_than_itself() {
     let (mut table, places) = filled(1);
     let stuck = places[0];
