@@ -35,6 +35,14 @@ impl SegmentBuffer {
         (end - start == len).then(|| self.bytes.slice(from + start..from + end))
     }
 
+    /// Returns whether the item begins within the buffer or directly after it.
+    #[inline]
+    pub fn reaches(&self, location: &Location) -> bool {
+        let end = self.bytes.len() as u64 + format::ALIGNMENT;
+        let from = location.offset.checked_sub(self.start);
+        location.segment == self.segment && from.is_some_and(|from| u64::from(from) < end)
+    }
+
     /// The size of the buffer. It stays in memory as long as any item from it is held.
     pub fn bytes(&self) -> usize {
         self.bytes.len()

@@ -6,6 +6,7 @@
 //!
 //! Each read takes twice the bytes that were used of the last one. So a queue that is drained in order
 //! reaches large reads, and groups or delivery times, which are not, read little that they do not need.
+//! A few groups that take turns are each in order, so the buffers of their last reads are kept.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ use crate::queue::context::{QueueContext, READ_AHEAD_BYTES};
 const FETCHES_MAX: u32 = 32;
 /// More than a segment stores beside a message, so that twice one message has room for the next.
 const FRAMING_BYTES: usize = 64;
+/// The most buffers that a window keeps beside its current one.
+const EARLIER_BUFFERS_MAX: usize = 16;
 /// How long the result of a fetch is kept. Its consumer may have left or been paused.
 const RESULT_LIFETIME: Duration = Duration::from_secs(2);
 
@@ -59,6 +62,9 @@ pub(crate) struct ReadAhead {
 struct Window {
     buffer: Option<SegmentBuffer>,
     used_bytes: usize,
+    /// Buffers from elsewhere in the segments, with their used bytes, the least recently used first.
+    /// They get what `buffer` leaves of `READ_AHEAD_BYTES`.
+    earlier: VecDeque<(SegmentBuffer, usize)>,
 }
 
 #[derive(Debug)]
@@ -80,6 +86,35 @@ pub(in crate::queue) enum Read {
 }
 
 impl Window {
+    /// Makes the buffer that reaches this place the current one, if there is such a buffer.
+    #[inline]
+    fn seek(&mut self, place: &Location) {
+        if !self.buffer.as_ref().is_some_and(|own| own.reaches(place)) {
+            self.switch_buffer(place);
+        }
+    }
+
+    fn switch_buffer(&mut self, place: &Location) {
+        let (last, mut last_used_bytes) = (self.buffer.take(), 0);
+        let found = self.earlier.iter().position(|(own, _)| own.reaches(place));
+        // At a new place, the used bytes pass to the next read instead, so that they count once.
+        if let Some((buffer, used_bytes)) = found.and_then(|at| self.earlier.remove(at)) {
+            self.buffer = Some(buffer);
+            last_used_bytes = std::mem::replace(&mut self.used_bytes, used_bytes);
+        }
+        if let Some(last) = last {
+            if self.earlier.len() == EARLIER_BUFFERS_MAX {
+                self.earlier.pop_front();
+            }
+            self.earlier.push_back((last, last_used_bytes));
+        }
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        let earlier = self.earlier.iter().map(|(buffer, _)| buffer);
+        earlier.chain(&self.buffer).map(SegmentBuffer::bytes).sum()
+    }
+
     fn next_read_bytes(&self) -> usize {
         (2 * self.used_bytes).min(READ_AHEAD_BYTES)
     }
@@ -102,6 +137,9 @@ impl Window {
             // Nothing follows a larger message in its buffer.
             self.buffer = (bytes.len() <= READ_AHEAD_BYTES).then_some(buffer);
             self.used_bytes = bytes.len() + FRAMING_BYTES;
+            while !self.earlier.is_empty() && self.buffered_bytes() > READ_AHEAD_BYTES {
+                self.earlier.pop_front();
+            }
             Some(bytes)
         });
         bytes.map(LoadedBlob::read)
@@ -139,6 +177,7 @@ impl Queue {
         (tier, place): (Tier, Location),
     ) -> Read {
         let (store, segments) = (self.store(), context.storage.tier(tier));
+        ahead.window(tier).seek(&place);
         let (mut fetched, mut bytes) = (None, ahead.window(tier).next_read_bytes());
         if let Some(fetch) = ahead.fetch.take_if(|fetch| fetch.end.initialized()) {
             let result = fetch.result.lock().take();
@@ -219,5 +258,57 @@ impl Queue {
             *result.lock() = None;
         });
         Some(fetch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::{Item, Storage, StoreId};
+
+    use super::*;
+
+    const STORE: StoreId = StoreId(1);
+    const MESSAGES: usize = 10_000;
+    const BODY_BYTES: usize = 200;
+
+    #[test]
+    fn groups_that_take_turns_share_reads_within_the_bounds() {
+        let dir = tempfile::tempdir().unwrap();
+        let (storage, _) = Storage::open(dir.path(), storage::Options::default()).unwrap();
+        let segments = storage.tier(Tier::Paged);
+        let body = |nth: usize| [nth as u8; BODY_BYTES];
+        let mut places = Vec::new();
+        for nth in 0..MESSAGES {
+            let bytes = body(nth);
+            let parts = [&bytes[..]];
+            let item = Item {
+                id: nth as u64,
+                attributes: 0,
+                parts: &parts,
+            };
+            places.extend(segments.append(STORE, &[item]).unwrap());
+        }
+        segments.sync(&[STORE]).unwrap();
+        for (groups, reads_max) in [(1, 20), (10, MESSAGES / 10), (100, MESSAGES)] {
+            let (mut window, mut reads, mut read_bytes) = (Window::default(), 0, 0);
+            for turn in 0..MESSAGES {
+                let nth = turn % groups * (MESSAGES / groups) + turn / groups;
+                window.seek(&places[nth]);
+                let loaded = window.take_or_read(&places[nth], |bytes| {
+                    let buffer = segments.read_ahead(STORE, &places[nth], bytes).unwrap();
+                    reads += 1;
+                    read_bytes += buffer.bytes();
+                    Some(buffer)
+                });
+                assert_eq!(loaded.unwrap().slice(), Some(&body(nth)[..]));
+                assert!(window.buffered_bytes() <= READ_AHEAD_BYTES);
+                assert!(window.earlier.len() <= EARLIER_BUFFERS_MAX);
+            }
+            assert!(reads <= reads_max, "{reads} reads with {groups} groups");
+            assert!(
+                read_bytes <= 3 * MESSAGES * BODY_BYTES,
+                "{read_bytes} bytes with {groups} groups"
+            );
+        }
     }
 }
