@@ -18,7 +18,9 @@ use broker_core::metadata::{
     ConnectionId, GroupId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
 };
 use broker_core::{Refusal, UserName, VhostName};
-use cluster::{CommitShards, FatalError, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging};
+use cluster::{
+    CommitDelay, CommitShards, FatalError, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging,
+};
 
 use crate::base::clock;
 use crate::base::error::OpenError;
@@ -277,7 +279,12 @@ impl Broker {
         let run_turn: RunTurn = |work| outbox::turn(work);
         let commits = CommitShards::start(options.commit_threads, run_turn, on_stop)
             .map_err(OpenError::Thread)?;
-        let journal = node.context().storage.start(replayed, commits.clone())?;
+        let delay = CommitDelay::new(Arc::clone(&commits));
+        let journal = if node.replication.is_some() {
+            node.context().storage.start(replayed, commits.clone())?
+        } else {
+            node.context().storage.start(replayed, delay.clone())?
+        };
         let refused = |waiting: usize, why: &str| {
             tracing::error!(
                 waiting,
@@ -303,11 +310,11 @@ impl Broker {
                 &commits,
             ),
         };
-        node.engine
-            .metadata
-            .open(Staging::new(metadata, move |batch, why| {
-                refused(batch.contexts.len(), why);
-            }));
+        let metadata = Staging::new(metadata, move |batch, why| {
+            refused(batch.contexts.len(), why);
+        });
+        delay.watch(&metadata);
+        node.engine.metadata.open(metadata);
         let stagings = (0..=node.engine.group_count).map(GroupId).map(|number| {
             let replicated = node.replication.as_ref().and_then(|own| own.group(number));
             let group: Arc<dyn ReplicaGroup<Completion>> = match replicated {
@@ -318,7 +325,9 @@ impl Broker {
                     SoloGroup::open(SOLO_NODE, stream, machine, journal.clone(), &commits)
                 }
             };
-            node.engine.new_staging(number, group)
+            let staging = node.engine.new_staging(number, group);
+            delay.watch(&staging);
+            staging
         });
         node.context()
             .groups

@@ -20,6 +20,10 @@ use crate::machine::Abandoned;
 pub(crate) trait CommitTarget: Send + Sync {
     /// Applies the group's entry at `index`, which is now durable.
     fn committed(&self, index: u64, at: Option<Position>);
+    /// Returns how many contexts `committed` will return to their proposers for this index.
+    fn context_count(&self, _index: u64) -> usize {
+        0
+    }
     /// Makes the group refuse further entries.
     fn stop(&self, why: &Arc<str>);
     /// Abandons all entries in flight, because none of them will be committed.

@@ -10,11 +10,14 @@
 //! - [`RaftGroup`] is a group that is replicated with openraft. It writes its log through
 //!   [`JournalDisk`].
 //! - [`CommitShards`] runs the threads that process records once they are durable.
+//! - [`CommitDelay`] lets the proposers of a standalone node share the syncs of a slow disk.
 //! - [`Links`] carries frames between nodes over a [`Transport`], such as [`TcpTransport`].
 //!
 //! Commands are opaque bytes here. This crate must not depend on AMQP, queues or exchanges.
 
 mod commit;
+mod commit_delay;
+mod countdown;
 mod disk;
 mod group;
 mod links;
@@ -24,6 +27,7 @@ mod solo;
 mod staging;
 
 pub use commit::{CommitShards, RunTurn, Tag};
+pub use commit_delay::CommitDelay;
 pub use disk::JournalDisk;
 pub use group::{
     AppliedObserver, Batch, GroupStatus, IN_FLIGHT_EAGER, MemberChange, MemberError, NodeId,

@@ -212,6 +212,12 @@ impl<M: StateMachine> CommitTarget for SoloGroup<M> {
         self.notify_observer(index);
     }
 
+    fn context_count(&self, index: u64) -> usize {
+        let log = self.log.lock();
+        let entry = log.entries.iter().find(|entry| entry.index == index);
+        entry.map_or(0, |entry| entry.contexts.len())
+    }
+
     fn stop(&self, why: &Arc<str>) {
         self.log
             .lock()

@@ -11,6 +11,7 @@ use std::{fmt, mem};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::countdown::Countdown;
 use crate::group::{AppliedObserver, Batch, ReplicaGroup};
 
 /// A batch is full at this many bytes, and is then proposed even while others are in flight.
@@ -52,6 +53,8 @@ struct StagingState<C> {
     full: VecDeque<Batch<C>>,
     /// Batches that the group refused, for the callback.
     refused: Vec<(Batch<C>, String)>,
+    /// Reduced by each context that is staged.
+    awaited: Option<Arc<Countdown>>,
 }
 
 /// Holds the staging lock for several commands. Dropping it proposes the batches that are due.
@@ -89,6 +92,7 @@ impl<C: Send + 'static> Staging<C> {
             logged: false,
             full: VecDeque::new(),
             refused: Vec::new(),
+            awaited: None,
         };
         let staging = Arc::new(Self {
             group,
@@ -133,6 +137,20 @@ impl<C: Send + 'static> Staging<C> {
             state.propose_batch(&*self.group, batch);
         }
         self.finish(state);
+    }
+
+    /// Proposes the current batch as if it were large, because the journal is about to write.
+    pub(crate) fn propose_early(&self) {
+        let mut state = self.state.lock();
+        if state.commands > 0 && self.group.in_flight() < IN_FLIGHT_LARGE {
+            state.end_batch();
+            self.finish(state);
+        }
+    }
+
+    /// Subtracts the contexts that are staged from now on from `awaited`.
+    pub(crate) fn count_contexts(&self, awaited: Arc<Countdown>) {
+        self.state.lock().awaited = Some(awaited);
     }
 
     /// Returns the group that the commands are proposed to.
@@ -223,7 +241,11 @@ impl<C> StagingState<C> {
         build(unfinished.buffer);
         unfinished.len = unfinished.buffer.len();
         drop(unfinished);
+        let contexts_before = self.contexts.len();
         self.contexts.extend(contexts);
+        if let Some(awaited) = &self.awaited {
+            awaited.subtract(self.contexts.len() - contexts_before);
+        }
         self.commands += count;
         self.logged |= logged;
         if self.buffer.len() >= BATCH_BYTES || self.commands >= BATCH_COMMANDS {

@@ -8,13 +8,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread;
+use std::time::Duration;
 
 use cluster::{
-    Abandoned, BATCH_BYTES, BATCH_COMMANDS, Batch, GroupStatus, IN_FLIGHT_EAGER,
-    IN_FLIGHT_FULL_MAX, MemberChange, MemberError, NodeId, ProposeError, ReplicaGroup, Role,
+    Abandoned, BATCH_BYTES, BATCH_COMMANDS, Batch, CommitDelay, GroupStatus, IN_FLIGHT_EAGER,
+    IN_FLIGHT_FULL_MAX, MemberChange, MemberError, NodeId, ProposeError, ReplicaGroup, Role, Tag,
 };
 use parking_lot::Mutex;
-use storage::LogStreamId;
+use storage::{FlushSink, Flushed, LogStreamId, Poisoned};
 use support::{Node, command, numbers, wait_until};
 
 #[test]
@@ -514,4 +515,55 @@ fn a_stopped_node_refuses_and_abandons_nothing_that_was_durable() {
     assert!(member.machine.applied.lock().len() as u64 >= staged);
     assert_eq!([applied, refused].concat(), (1..=200).collect::<Vec<_>>());
     assert!(member.machine.abandoned.lock().is_empty());
+}
+
+/// Reports every sync as slow.
+struct SlowSyncs(Arc<CommitDelay>);
+
+impl FlushSink<Tag> for SlowSyncs {
+    fn synced(&self, bytes: u64, _time: Duration) {
+        self.0.synced(bytes, Duration::from_millis(2));
+    }
+
+    fn flushed(&self, done: &mut Vec<Flushed<Tag>>) {
+        self.0.flushed(done);
+    }
+
+    fn poisoned(&self, why: &Poisoned) {
+        self.0.poisoned(why);
+    }
+}
+
+#[test]
+fn staged_commands_of_a_busy_group_join_the_write_after_a_commit_delay() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut delay: Option<Arc<CommitDelay>> = None;
+    let node = Node::with_sink(dir.path(), |commits| {
+        let created = CommitDelay::new(commits);
+        delay = Some(Arc::clone(&created));
+        Arc::new(SlowSyncs(created))
+    });
+    let member = node.group(1);
+    delay.unwrap().watch(&member.staging);
+    member.machine.close_gate();
+    member.stage(0);
+    wait_until("the first sync is done", || {
+        node.journal.status().syncs == 1
+    });
+    let last = IN_FLIGHT_EAGER as u64;
+    let mut staged = member.staging.begin();
+    for number in 1..last {
+        staged.commands(BATCH_COMMANDS, true, [number; 2], |buffer| {
+            command(buffer, number, 0)
+        });
+    }
+    staged.command(true, Some(last), |buffer| command(buffer, last, 0));
+    drop(staged);
+    wait_until("all is durable", || {
+        node.journal.status().records == last + 1
+    });
+    member.machine.open_gate();
+    wait_until("all is applied", || member.group.in_flight() == 0);
+    assert_eq!(member.machine.numbers(), Vec::from_iter(0..=last));
+    node.stop();
 }

@@ -3,6 +3,8 @@
 //!
 //! The storage never interprets a payload, an item or a checkpoint.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::error::{Poisoned, StorageError};
@@ -23,6 +25,10 @@ pub struct Flushed<T> {
 
 /// Receives records once they are durable, in append order except for `Journal::append_urgent`.
 pub trait FlushSink<T>: Send + Sync {
+    /// Called before `flushed` if records were written, with their payload bytes and the duration
+    /// of the write and its sync.
+    fn synced(&self, _bytes: u64, _time: Duration) {}
+
     /// Called on the journal thread after the sync that covers all of `done`. The sink must drain
     /// it and return quickly, because the next sync waits for this call.
     fn flushed(&self, done: &mut Vec<Flushed<T>>);

@@ -13,8 +13,8 @@ use cluster::{
 };
 use parking_lot::{Condvar, Mutex};
 use storage::{
-    Disk, DiskFile, DiskLock, Journal, LogStreamId, Options, RealDisk, ReplayedRecord, Storage,
-    StorageError,
+    Disk, DiskFile, DiskLock, FlushSink, Journal, LogStreamId, Options, RealDisk, ReplayedRecord,
+    Storage, StorageError,
 };
 pub use test_kit::wait::wait_until;
 
@@ -132,6 +132,13 @@ pub struct Node {
 
 impl Node {
     pub fn start(dir: &Path) -> Self {
+        Self::with_sink(dir, |commits| commits)
+    }
+
+    pub fn with_sink<S: FlushSink<Tag> + 'static>(
+        dir: &Path,
+        sink: impl FnOnce(Arc<CommitShards>) -> Arc<S>,
+    ) -> Self {
         let strike = Arc::new(AtomicBool::new(false));
         let disk = Arc::new(StrikingDisk {
             strike: Arc::clone(&strike),
@@ -148,7 +155,8 @@ impl Node {
         let told = Arc::clone(&stopped);
         let on_stop = move |why: &str| *told.lock() = Some(why.to_owned());
         let commits = CommitShards::start(2, |work| work(), on_stop).unwrap();
-        let journal = storage.start::<Tag>(replayed, commits.clone()).unwrap();
+        let sink = sink(Arc::clone(&commits));
+        let journal = storage.start::<Tag>(replayed, sink).unwrap();
         Self {
             journal,
             commits,

@@ -149,7 +149,8 @@ impl<T: Send + 'static> JournalWriter<T> {
         };
         let began = Instant::now();
         active.write()?;
-        self.pool.sync_histogram.record(began.elapsed());
+        let time = began.elapsed();
+        self.pool.sync_histogram.record(time);
         self.pool.headroom.set_active_bytes(active.end);
         self.manifest
             .note_journal(active.fresh.id, active.last_record);
@@ -157,6 +158,7 @@ impl<T: Send + 'static> JournalWriter<T> {
         let (count, bytes) =
             records.fold((0, 0), |(n, bytes), at| (n + 1, bytes + u64::from(at.len)));
         self.append_queue.synced(count, bytes);
+        self.sink.synced(bytes, time);
         Ok(())
     }
 
