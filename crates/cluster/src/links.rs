@@ -24,6 +24,7 @@ mod security;
 mod send_queue;
 mod session;
 mod tcp;
+mod tick_grid;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -46,6 +47,7 @@ pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdent
 pub use self::network::{Network, NetworkFuture, TcpNetwork};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
 pub use self::tcp::{TcpOptions, TcpTransport};
+pub use self::tick_grid::TickGrid;
 use crate::group::NodeId;
 
 /// The most calls that await a reply. Each group has fewer than 100 per member.
@@ -208,8 +210,12 @@ impl Links {
     /// Returns the next tick of a timer with this period. The ticks of all groups are aligned, so
     /// that an idle node can sleep between them.
     pub(crate) fn next_tick(&self, every: Duration) -> Instant {
-        let ticks = self.started_at.elapsed().as_nanos() / every.as_nanos().max(1) + 1;
-        self.started_at + every * u32::try_from(ticks).unwrap_or(u32::MAX)
+        self.tick_grid().next(every)
+    }
+
+    /// Returns the grid of this node's periodic tasks.
+    pub fn tick_grid(&self) -> TickGrid {
+        TickGrid::new(self.started_at)
     }
 
     /// Sets the transport. Call once.

@@ -27,7 +27,6 @@ use broker::{Broker, OpenError, ParallelApply, Startup};
 use management::{AuditFile, HttpServer, Management, ReloadHandle};
 use settings::{LoadedSettings, Settings, Sources};
 use tls::TlsAcceptor;
-use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit_outputs;
@@ -461,7 +460,7 @@ async fn run_until_stop(
     signals: &mut Signals,
 ) -> Option<Failure> {
     let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let grid = broker.tick_grid();
     loop {
         tokio::select! {
             action = signals.next() => match action {
@@ -473,7 +472,10 @@ async fn run_until_stop(
                 // The requester may have disconnected.
                 let _ = asked.send(());
             }
-            _ = looks.tick() => reload.poll().await,
+            _ = looks.tick() => {
+                looks.reset_at(grid.next_spaced(POLL_INTERVAL));
+                reload.poll().await;
+            }
             why = broker.failed() => return Some(Failure::of_broker(why)),
             ended = serving.wait_for_failure() => return Some(ended),
         }

@@ -3,6 +3,9 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster::TickGrid;
+use tokio::time::Instant;
+
 use super::Engine;
 use crate::base::clock;
 use crate::queue::timers::Timers;
@@ -12,7 +15,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 /// Runs queues as they become due, until the engine is dropped. The task holds no strong reference
 /// to the engine while it sleeps.
-pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
+pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>, grid: TickGrid) {
     let mut watch = clock::JumpDetector::new();
     loop {
         let Some(alive) = engine.upgrade() else {
@@ -45,9 +48,10 @@ pub(crate) async fn run(timers: Arc<Timers>, engine: Weak<Engine>) {
         let wait = timers.next_deadline().map_or(SLEEP_MAX, |at| {
             Duration::from_millis(at.since(clock::now()).0).min(SLEEP_MAX)
         });
+        let wake_at = grid.next(SLEEP_MAX).min(Instant::now() + wait);
         tokio::select! {
             () = timers.earliest_changed.notified() => {}
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep_until(wake_at) => {}
         }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use broker_core::{Millis, Timestamp};
+use cluster::TickGrid;
 
 use super::Engine;
 use crate::base::clock;
@@ -33,9 +34,8 @@ enum Wakeup {
 }
 
 /// Runs the monitor until the engine is dropped.
-pub(crate) async fn run(engine: Weak<Engine>) {
+pub(crate) async fn run(engine: Weak<Engine>, grid: TickGrid) {
     let mut rounds = tokio::time::interval(TICK_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let Some((step_stored, disk_check_due, wait_added)) = engine.upgrade().map(|engine| {
         let step_stored = engine.context.write_backlog.step_stored.clone();
         let wait_added = engine.context.flow.memory_wait_added.clone();
@@ -63,6 +63,7 @@ pub(crate) async fn run(engine: Weak<Engine>) {
         };
         match wakeup {
             Wakeup::Tick => {
+                rounds.reset_at(grid.next_spaced(TICK_INTERVAL));
                 engine.check_resources();
                 engine
                     .context

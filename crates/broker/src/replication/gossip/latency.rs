@@ -18,6 +18,8 @@ use super::slowness::{Latencies, SLOW_MS_MIN, Slowness, SlownessDetector, majori
 use crate::replication::protocol::{self, Wire};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// A round may begin this early. Otherwise one that began late would move the next by a whole tick.
+const ROUND_TOLERANCE: Duration = Duration::from_millis(20);
 /// How long a measurement counts as current. The rounds of different nodes are not aligned.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(3);
 /// The least time between two attempts of a slow node to transfer its groups, because an attempt
@@ -95,7 +97,10 @@ impl LatencyMonitor {
     pub(super) fn tick(&self, host: &impl Host) {
         let now = Instant::now();
         let mut state = self.state.lock();
-        if state.round_at.is_some_and(|at| now < at + ROUND_INTERVAL) {
+        if state
+            .round_at
+            .is_some_and(|at| now + ROUND_TOLERANCE < at + ROUND_INTERVAL)
+        {
             return;
         }
         let before = state.detector.slowness();

@@ -122,8 +122,9 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
             this.enable_features().await;
             this.advance_group_count().await;
         }
+        let next = this.links.tick_grid().next(TICK_INTERVAL);
         drop(this);
-        tokio::time::sleep(TICK_INTERVAL).await;
+        tokio::time::sleep_until(next).await;
     }
 }
 

@@ -39,8 +39,9 @@ pub(in crate::replication) async fn run_resize_task(weak: Weak<Replication>) {
                 interval = SPREADING_INTERVAL;
             }
         }
+        let next = replication.links.tick_grid().next(interval);
         drop(replication);
-        tokio::time::sleep(interval).await;
+        tokio::time::sleep_until(next).await;
     }
 }
 

@@ -44,8 +44,9 @@ pub(in crate::replication) async fn run(replication: Weak<Replication>) {
                 );
             }
         }
+        let next = this.links.tick_grid().next(TICK_INTERVAL);
         drop(this);
-        tokio::time::sleep(TICK_INTERVAL).await;
+        tokio::time::sleep_until(next).await;
     }
 }
 
