@@ -1,4 +1,4 @@
-//! Sends a leader's heartbeats to one member.
+//! Times a leader's heartbeats, and sends them to each member.
 //!
 //! openraft sends no heartbeat while one is unanswered, and accepts no proposal without its lease.
 //! A round trip of half a lease would then stop the group. So a heartbeat is awaited for one
@@ -11,10 +11,11 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::Weak;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::append_call::AppendCall;
 use super::replica::Replica;
@@ -24,6 +25,27 @@ use crate::group::NodeId;
 const UNANSWERED_MAX: usize = 16;
 /// After such a gap between heartbeats the leader may have been paused, so replies are stale.
 const GAP_MAX: Duration = Duration::from_millis(700);
+
+/// Triggers heartbeats until the group is dropped. All groups of a node do so at the same instants, so
+/// that their frames share socket writes and wake each peer once.
+pub(super) async fn run_timer(replica: Weak<Replica>, interval: Duration) {
+    while let Some(replica) = replica.upgrade() {
+        let next = replica.links.next_tick(interval);
+        trigger(&replica).await;
+        drop(replica);
+        sleep_until(next).await;
+    }
+}
+
+/// Makes openraft send heartbeats if this member leads.
+pub(super) async fn trigger(replica: &Replica) {
+    if replica.leading_term().is_some()
+        && let Some(raft) = replica.raft()
+    {
+        // It fails only if openraft has stopped, which `tasks` reports.
+        let _ = raft.trigger().heartbeat().await;
+    }
+}
 
 /// The unanswered heartbeats, oldest first.
 #[derive(Default)]

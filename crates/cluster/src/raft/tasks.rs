@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::adapter::Adapter;
 use super::checksums::STALL_TIME;
+use super::heartbeats;
 use super::membership;
 use super::network::Network;
 use super::non_member;
@@ -37,6 +38,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         let config = Config {
             cluster_name: format!("group-{}", self.replica.stream.0),
             heartbeat_interval: times.heartbeat_ms,
+            // openraft's timer has another phase in each group. See `heartbeats::run_timer`.
+            enable_heartbeat: false,
             // openraft's random timeout is unused, because `election` starts the elections. It
             // still uses it as the timeout of a pre-vote and of a transfer, and the maximum as the
             // leader lease.
@@ -82,10 +85,14 @@ impl<M: SnapshotMachine> GroupState<M> {
             times,
         ));
         let hand_over = tokio::spawn(Self::run_hand_over(Arc::downgrade(self)));
+        let heartbeats = tokio::spawn(heartbeats::run_timer(
+            Arc::downgrade(&self.replica),
+            Duration::from_millis(times.heartbeat_ms),
+        ));
         *self.instance.lock() = Instance {
             times,
             applied,
-            tasks: vec![watcher, timer, hand_over],
+            tasks: vec![watcher, timer, hand_over, heartbeats],
         };
         Ok(raft)
     }
@@ -94,12 +101,18 @@ impl<M: SnapshotMachine> GroupState<M> {
 /// Reacts to leader changes and runs the group's periodic work, until the group stops.
 async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft) {
     let mut last_leader = None;
+    let mut led_term = None;
     let (mut verified_at, mut applied) = (Instant::now(), 0);
     loop {
         let change = replica::next_change(&raft);
         let Some(shared) = group.upgrade() else {
             return;
         };
+        let leading_term = shared.replica.leading_term();
+        if std::mem::replace(&mut led_term, leading_term) != leading_term {
+            // A new leader needs its lease now, and the replies to its first entry wait for a sync.
+            heartbeats::trigger(&shared.replica).await;
+        }
         let leader = shared.replica.leader();
         non_member::announce(&shared.replica);
         shared.update_machine_role(&mut shared.lock_role());
