@@ -18,6 +18,9 @@ use crate::links::{Chunks, LinkError, Links};
 /// backlog.
 const DRAINED_NOTICE_BYTES: usize = 512 << 10;
 const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
+/// After a pause of this length, the writer lets the other runnable tasks queue their frames first.
+/// Tokio would run it after each of them, which takes one write for each group's heartbeat.
+const GATHER_AFTER_IDLE: Duration = Duration::from_millis(10);
 
 pub(super) async fn maintain_link(
     links: Weak<Links>,
@@ -121,7 +124,12 @@ async fn write_link(
             let arrived = peer.frame_queued.notified();
             let round_bytes = peer.take(&mut out);
             if out.is_empty() {
-                if time::timeout(HEARTBEAT_EVERY, arrived).await.is_ok() && !peer.is_closed() {
+                let idle_since = Instant::now();
+                let arrived = time::timeout_at(idle_since + HEARTBEAT_EVERY, arrived);
+                if arrived.await.is_ok() && !peer.is_closed() {
+                    if idle_since.elapsed() >= GATHER_AFTER_IDLE {
+                        tokio::task::yield_now().await;
+                    }
                     continue;
                 }
                 // An empty frame is a heartbeat.
