@@ -7,18 +7,22 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use rand::RngExt;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::non_member;
 use super::options::RaftTimeouts;
+use super::replica::next_change;
 use super::shared::GroupState;
 use super::types::{Raft, leader_id};
+use crate::links::TickGrid;
 use crate::machine::SnapshotMachine;
 
-/// How often the timer checks for leader contact and for its timeout.
+/// How often the timer checks for leader contact and for its timeout, unless the group is idle.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The timeout doubles after each failed election, at most this many times, in case a disk needs
 /// longer to sync a vote than an election lasts.
@@ -91,10 +95,21 @@ impl<M: SnapshotMachine> GroupState<M> {
         let mut next_poll = Instant::now();
         // The candidate that this member becomes if its last pre-vote succeeds.
         let mut candidate = None;
+        // Set while this member leads an idle group, so that it notices at once when it is deposed.
+        let mut role_change: Option<BoxFuture<'static, bool>> = None;
         loop {
             // Wake at the exact timeout too, or members that started together would pre-vote on the
             // same tick.
-            sleep_until(next_poll.min(since + wait)).await;
+            let wake_at = next_poll.min(since + wait);
+            let mut led_until = None;
+            if let Some(change) = role_change.take() {
+                if timeout_at(wake_at, change).await == Ok(false) {
+                    return;
+                }
+                led_until = Some(Instant::now());
+            } else {
+                sleep_until(wake_at).await;
+            }
             let Some(this) = group.upgrade() else {
                 return;
             };
@@ -107,6 +122,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             non_member::resolve_tail_if_removed(replica, bootstrap, &raft).await;
             bootstrap.check_caught_up_as_leader().await;
             next_poll = replica.links.next_tick(POLL_EVERY);
+            let change = next_change(&raft);
             let (leads, membership) = {
                 let metrics = metrics.borrow_watched();
                 let membership = Arc::clone(&metrics.membership_config);
@@ -131,6 +147,19 @@ impl<M: SnapshotMachine> GroupState<M> {
             {
                 return;
             }
+            let is_settled = if leads {
+                is_voter
+            } else {
+                !is_voter || this.has_recent_contact()
+            };
+            if is_settled
+                && !bootstrap.is_behind()
+                && replica.applied_index() >= replica.log.last_index()
+            {
+                // The timeout counts from the contact, and not from the poll that finds it.
+                next_poll = replica.links.next_tick(TickGrid::IDLE_PERIOD);
+                role_change = leads.then(|| change.boxed());
+            }
             if leads || contact.is_some() || !is_voter {
                 candidate = None;
                 since = contact.unwrap_or_else(Instant::now);
@@ -141,6 +170,7 @@ impl<M: SnapshotMachine> GroupState<M> {
                 };
                 continue;
             }
+            since = led_until.unwrap_or(since);
             if since.elapsed() < wait {
                 continue;
             }

@@ -36,20 +36,26 @@ use super::pending::ProposerRequest;
 use super::shared::{DISK_STALLED_AFTER, GroupState};
 use super::types::{Raft, TypeConfig, Vote};
 use crate::group::NodeId;
-use crate::links::LinkFrameKind;
+use crate::links::{LinkFrameKind, TickGrid};
 use crate::machine::SnapshotMachine;
 
 /// How many leases the leader waits for its own writes, before it waits for its successor's.
 const OWN_WRITES_LEASES_MAX: u32 = 3;
 const POLL_EVERY: Duration = Duration::from_millis(2);
-/// How often a leader checks whether it must hand over.
+/// How often a leader checks whether it must hand over, while it writes or cannot lead.
 const HAND_OVER_POLL_EVERY: Duration = Duration::from_millis(100);
 
 impl<M: SnapshotMachine> GroupState<M> {
     /// Transfers the leadership whenever this member has it and cannot lead.
     pub(super) async fn run_hand_over(group: Weak<Self>) {
         while let Some(this) = group.upgrade().filter(|this| !this.replica.is_closed()) {
-            let next = this.replica.links.next_tick(HAND_OVER_POLL_EVERY);
+            let is_idle = this.replica.log.disk().stalled_for().is_zero() && this.can_lead();
+            let period = if is_idle {
+                TickGrid::IDLE_PERIOD
+            } else {
+                HAND_OVER_POLL_EVERY
+            };
+            let next = this.replica.links.next_tick(period);
             if let Some(successor) = this.needed_successor() {
                 tracing::warn!(stream = %this.replica.stream, successor = successor.0,
                     "handing over the leadership: this node's disk has stalled or its data is damaged");
