@@ -1,5 +1,6 @@
 //! Limits, errors, the clock and small utilities that every other module may use.
 
+pub(crate) mod activity;
 pub(crate) mod clock;
 pub(crate) mod data_dir;
 pub(crate) mod error;

@@ -20,8 +20,10 @@ use broker_core::metadata::{
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::{
     CommitDelay, CommitShards, FatalError, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging,
+    TickGrid,
 };
 
+use crate::base::activity::Activity;
 use crate::base::clock;
 use crate::base::error::OpenError;
 use crate::base::guarded_disk::GuardedDisk;
@@ -68,6 +70,13 @@ const LINKS_TICKS: u32 = 5;
 /// [`LINKS_TICKS`] ticks. The next message removal then reaches the log that much later, but no
 /// client waits for it.
 const IDLE_TICKS: u32 = 100;
+
+/// After this many ticks without [`Activity`], a node is *quiet*: the task wakes only every
+/// [`QUIET_TICKS`] ticks, or at the next activity.
+const QUIET_AFTER_TICKS: u32 = 2 * SECOND_TICKS;
+const QUIET_TICKS: u32 = (TickGrid::IDLE_PERIOD.as_millis() / TICK.as_millis()) as u32;
+// A quiet node must not step over a turn at which work is due.
+const _: () = assert!(SECOND_TICKS.is_multiple_of(QUIET_TICKS));
 
 /// How long a starting node waits before it tries again to reach a majority of its cluster.
 const MAJORITY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -133,14 +142,17 @@ impl Broker {
             replication.mark_started();
         }
         broker.preloader.start(node).map_err(OpenError::Thread)?;
+        let grid = broker.tick_grid();
         tokio::spawn(deadlines::run(
             node.context().timers.clone(),
             node.engine.weak_engine.clone(),
+            grid,
         ));
-        tokio::spawn(tick(node.downgrade()));
+        let activity = node.context().activity.clone();
+        tokio::spawn(tick(node.downgrade(), grid, activity));
         tokio::spawn(broker.scrub.clone().run(node.downgrade()));
         node.engine.enforce_disk_limits_at_start().await;
-        tokio::spawn(flow_monitor::run(node.engine.weak_engine.clone()));
+        tokio::spawn(flow_monitor::run(node.engine.weak_engine.clone(), grid));
         Ok(broker)
     }
 
@@ -454,7 +466,17 @@ impl Broker {
         context.connections.insert(id, shared.clone());
         drop(pending);
         shared.record_open(&context.stats);
+        context.activity.record();
         Ok(Session::new(self.node.clone(), shared))
+    }
+
+    /// Returns a grid for periodic tasks: that of the heartbeats in a cluster, and otherwise one
+    /// that begins now.
+    pub fn tick_grid(&self) -> TickGrid {
+        match &self.node.replication {
+            Some(replication) => replication.links.tick_grid(),
+            None => TickGrid::new(tokio::time::Instant::now()),
+        }
     }
 
     /// Asks every connection to close with this reason.
@@ -607,16 +629,27 @@ impl Broker {
 
 /// Runs periodic work, such as flushing acks that no publish batch has carried, until the node is
 /// dropped.
-async fn tick(node: WeakNode) {
+async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
     let mut turn: u32 = 0;
     let mut still: u32 = 0;
+    let mut inactive: u32 = 0;
+    let mut is_quiet = false;
     let mut default_queues = DefaultQueueCreator::default();
     let mut repairer = Repairer::default();
     loop {
         // A node with nothing to write wakes only as often as its links need.
         let sleeps_long = still >= IDLE_TICKS && turn.is_multiple_of(LINKS_TICKS);
-        let ticks = if sleeps_long { LINKS_TICKS } else { 1 };
-        tokio::time::sleep(TICK * ticks).await;
+        let ticks = if is_quiet {
+            // The tick runs in both cases.
+            let _ = tokio::time::timeout_at(grid.next(TICK * QUIET_TICKS), activity.wait()).await;
+            QUIET_TICKS
+        } else if sleeps_long {
+            tokio::time::sleep_until(grid.next(TICK * LINKS_TICKS)).await;
+            LINKS_TICKS
+        } else {
+            tokio::time::sleep(TICK).await;
+            1
+        };
         let Some(node) = node.upgrade() else { return };
         node.engine.publish_events(EVENTS_PER_TICK_MAX);
         still = if node.context().groups.flush_all() {
@@ -625,6 +658,14 @@ async fn tick(node: WeakNode) {
             still.saturating_add(ticks)
         };
         turn = turn.wrapping_add(ticks);
+        inactive = if activity.take() || still == 0 {
+            0
+        } else {
+            inactive.saturating_add(ticks)
+        };
+        is_quiet = inactive >= QUIET_AFTER_TICKS
+            && turn.is_multiple_of(QUIET_TICKS)
+            && node.replication.as_ref().is_none_or(|own| own.is_steady());
         if turn.is_multiple_of(SECOND_TICKS) {
             if let Some(replication) = &node.replication {
                 replication.tick_failover_cleanup();
@@ -653,11 +694,14 @@ async fn tick(node: WeakNode) {
         if turn.is_multiple_of(LINKS_TICKS) {
             repairer.tick(&node);
         }
-        node.engine.unpinner.sweep(&node.engine, now);
+        // A sweep is bounded, and a quiet node must not free memory more slowly.
+        for _ in 0..ticks.div_ceil(LINKS_TICKS) {
+            node.engine.unpinner.sweep(&node.engine, now);
+        }
         if turn.is_multiple_of(LINKS_TICKS)
             && let Some(replication) = &node.replication
         {
-            replication.tick_cluster();
+            replication.tick_cluster(is_quiet);
         }
     }
 }

@@ -37,7 +37,8 @@ pub use links::checksum::{PREFIX_BYTES, frame_prefix};
 pub use links::{
     CallIds, Capability, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network,
     NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, StoreIdentity,
-    StoredIdentity, TcpNetwork, TcpOptions, TcpTransport, Transport, UniqueId, Unreachable,
+    StoredIdentity, TcpNetwork, TcpOptions, TcpTransport, TickGrid, Transport, UniqueId,
+    Unreachable,
 };
 pub use machine::{
     Abandoned, CommittedEntry, FatalError, RequestId, Scratch, SnapshotMachine, StateMachine,

@@ -54,6 +54,7 @@ impl Engine {
             for channel in channels {
                 let queues = channel.deliveries.lock().queues.to_vec();
                 for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
+                    self.context.activity.record();
                     if !self.context.is_remote(&queue) {
                         queue.mark_blocked(channel.id);
                     } else if let Some(cluster) = self.cluster() {

@@ -29,6 +29,7 @@ impl Engine {
         queue: &Arc<Queue>,
         deferred: Deferred,
     ) -> Option<PendingDeletion> {
+        self.context.activity.record();
         if !deferred.trace_copies.is_empty() {
             firehose::publish(self, &queue.vhost, deferred.trace_copies);
         }

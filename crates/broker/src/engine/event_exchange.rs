@@ -45,6 +45,7 @@ impl Engine {
         if records.is_empty() {
             return;
         }
+        self.context.activity.record();
         let mut turn = TransientBatch::default();
         for record in records {
             let headers = headers(&record, self.context.firehose.node_name());

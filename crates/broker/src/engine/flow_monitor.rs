@@ -85,6 +85,10 @@ pub(crate) async fn run(engine: Weak<Engine>, grid: TickGrid) {
                 .over_all_queues(|| engine.enforce_disk_limits()),
             Wakeup::MemoryWaitAdded => engine.serve_memory_waits(),
         }
+        if engine.context.flow.alarms.any() {
+            // The tick task announces alarms to the other nodes.
+            engine.context.activity.record();
+        }
         is_throttling = engine.context.write_backlog.paging_rate().is_some();
     }
 }

@@ -32,6 +32,9 @@ impl Repairer {
     /// Starts the next pass, unless one is running.
     pub(crate) fn tick(&mut self, node: &Node) {
         let context = node.context();
+        if self.0.is_some() {
+            context.activity.record();
+        }
         if context.failure.has_failed() {
             context.repairs.stop();
         }

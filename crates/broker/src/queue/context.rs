@@ -29,6 +29,7 @@ use super::segments::read_ahead::ColdReads;
 use super::segments::repair_schedule::RepairSchedule;
 use super::timers::Timers;
 use super::{Queue, QueueDriver};
+use crate::base::activity::Activity;
 use crate::base::data_dir::DataDir;
 use crate::base::fatal::NodeFailure;
 use crate::base::{clock, offload};
@@ -72,6 +73,7 @@ pub(crate) struct QueueContext {
     pub(super) observer: Option<Arc<dyn QueueObserver>>,
     /// Queues with dead letters that could not be published yet.
     pub(crate) holding_dead_letters: Mutex<FxHashSet<QueueId>>,
+    pub(crate) activity: Arc<Activity>,
     /// Queues that are due for `Queue::check_records`.
     pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
     /// Queues that remember deduplication keys.
@@ -125,6 +127,7 @@ impl QueueContext {
             publishing: PublishingChannels::default(),
             observer,
             holding_dead_letters: Mutex::default(),
+            activity: Arc::default(),
             queues_to_check: Mutex::default(),
             queues_with_keys: Mutex::default(),
             repairs: RepairSchedule::default(),

@@ -21,6 +21,7 @@ use crate::replication::proxy::remote_channel::resume_remote_channel_consumer;
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
         if let Some(delivery) = Delivery::read(&message) {
+            self.context().activity.record();
             return self.on_remote_delivery(from, delivery);
         }
         match protocol::decode(&message) {
@@ -51,12 +52,14 @@ impl Service for Replication {
     }
 
     fn up(&self, node: NodeId) {
+        self.context().activity.record();
         self.announce_address();
         self.send_unreliably(node, &Wire::Reattach);
         self.gossip.link_reset(self, node);
     }
 
     fn down(&self, node: NodeId) {
+        self.context().activity.record();
         self.pending_calls.fail_calls_to(node, Lifetime::Link);
         self.gossip.peer_down(&self.engine, node);
     }
@@ -81,6 +84,19 @@ impl Service for Replication {
 
 impl Replication {
     pub(super) fn dispatch_message(&self, from: NodeId, message: Wire) {
+        let is_periodic = matches!(
+            message,
+            Wire::LeaseRequest { .. }
+                | Wire::LeaseGrant { .. }
+                | Wire::LatencyProbe { .. }
+                | Wire::LatencyReport { .. }
+                | Wire::ClockReport { .. }
+                | Wire::QueueDepth { .. }
+                | Wire::StreamReports(_)
+        );
+        if !is_periodic {
+            self.context().activity.record();
+        }
         match message {
             Wire::Call {
                 number,

@@ -6,7 +6,7 @@
 //! any node. Leases give that guarantee without a round trip to the metadata leader for each
 //! operation.
 //!
-//! Four times a second, each node sends a lease request to the metadata leader (`renew`). The
+//! Four or five times a second, each node requests a lease from the metadata leader (`renew`). The
 //! leader responds only while a majority has recently confirmed its leadership. It records the time
 //! of the grant and returns the last index of its log (`grant`). Once the node has applied the log
 //! up to that index, it holds a lease until 0.9 s after it *sent* the request.

@@ -68,6 +68,7 @@ impl StateMachine for ReplicatedMetadata {
         let Some(replication) = self.replication() else {
             return Bytes::new();
         };
+        replication.context().activity.record();
         replication.engine.index_metadata_entry(&entry);
         // The checkpoint may be ahead of the log that is being replayed.
         if replication.engine.metadata.covers(entry.index) {

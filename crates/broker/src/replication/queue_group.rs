@@ -198,6 +198,7 @@ impl StateMachine for ReplicatedGroup {
             return Bytes::new();
         };
         let context = replication.context();
+        context.activity.record();
         if context.preload.is_finished() {
             return self.apply_entry(&replication, &entry, &completions);
         }

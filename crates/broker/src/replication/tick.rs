@@ -5,8 +5,19 @@ use std::sync::Arc;
 use super::Replication;
 
 impl Replication {
+    /// Returns whether no failure is being timed, and no leadership has to be given up.
+    pub(crate) fn is_steady(&self) -> bool {
+        let mut others = self.other_nodes().into_iter();
+        others.all(|node| self.links.is_connected(node))
+            && self.metadata_lease.is_renewed_on_time()
+            && !self.is_out_of_service()
+            && !self.context().leaders.clock.is_clock_in_doubt()
+            && !self.engine.maintenance.is_drained()
+    }
+
     /// Runs the periodic work of the cluster protocols. Called by the broker's tick task.
-    pub(crate) fn tick_cluster(self: &Arc<Self>) {
+    /// `is_quiet` says that the next call may be a whole `TickGrid::IDLE_PERIOD` away.
+    pub(crate) fn tick_cluster(self: &Arc<Self>, is_quiet: bool) {
         self.tick_epochs();
         self.remote_channels.drop_unused();
         self.tick_delivery_credit();
@@ -22,7 +33,7 @@ impl Replication {
         self.tick_comparisons();
         self.release_replayed_batches();
         self.gossip.tick(self);
-        self.tick_lease();
+        self.tick_lease(is_quiet);
         for group in self.queue_groups() {
             group.machine().lost_results.tick(self);
         }

@@ -195,6 +195,7 @@ impl Channel {
     /// Executes the work that this turn's methods have collected. Call it after all frames of one
     /// read have been handled.
     pub fn end_turn(&mut self) {
+        self.node.context().activity.record();
         self.turn_time = None;
         self.flush_batch();
         self.transient.flush(&self.node.engine);

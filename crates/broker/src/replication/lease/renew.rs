@@ -26,6 +26,8 @@ use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
 const RENEW_INTERVAL: Duration = Duration::from_millis(250);
+/// A lease is older than this only if a renewal is late.
+const RENEWAL_LATE_AFTER: Duration = Duration::from_millis(350);
 /// How long client requests wait for a lease. That is enough for two elections, and shorter than
 /// the time that clients wait for a reply.
 const CATCHING_UP_MAX: Duration = Duration::from_secs(4);
@@ -192,6 +194,12 @@ impl MetadataLease {
         !self.is_catching_up() && !self.is_cut_off()
     }
 
+    /// Returns whether the last renewal was granted in time, and is in effect.
+    pub(in crate::replication) fn is_renewed_on_time(&self) -> bool {
+        let state = self.state.lock();
+        state.pending_grant.is_none() && state.is_younger_than(RENEWAL_LATE_AFTER, Instant::now())
+    }
+
     /// Returns whether the client requests received so far must wait for
     /// [`Self::wait`].
     pub(crate) fn is_catching_up(&self) -> bool {
@@ -225,14 +233,15 @@ impl MetadataLease {
 
 impl Replication {
     /// Updates the lease state, and sends a lease request if one is due. Called on each tick.
-    pub(in crate::replication) fn tick_lease(&self) {
+    pub(in crate::replication) fn tick_lease(&self, is_quiet: bool) {
         let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {
             return;
         };
         let (own, now) = (&self.metadata_lease, Instant::now());
         own.update(status.applied_index, status.term);
         self.tick_mark();
-        let is_due = own.state.lock().is_renewal_due(now);
+        // A quiet node's next tick would be too late.
+        let is_due = is_quiet || own.state.lock().is_renewal_due(now);
         let Some(leader) = status.leader.filter(|_| is_due) else {
             return;
         };
