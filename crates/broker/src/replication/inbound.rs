@@ -20,11 +20,16 @@ use crate::replication::proxy::remote_channel::resume_remote_channel_consumer;
 
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
-        if let Some(delivery) = Delivery::read(&message) {
+        let mut rest = &message[..];
+        while let Some((delivery, after)) = Delivery::read(&message, rest) {
             self.context().activity.record();
-            return self.on_remote_delivery(from, delivery);
+            self.on_remote_delivery(from, delivery);
+            if after.is_empty() {
+                return;
+            }
+            rest = after;
         }
-        match protocol::decode(&message) {
+        match protocol::decode(rest) {
             Some(message) => self.dispatch_message(from, message),
             None => tracing::error!(
                 node = from.0,

@@ -2,6 +2,9 @@
 //!
 //! Deliveries are most of the traffic outside Raft. The bytes are those of the general encoding in
 //! `protocol`, which would allocate and copy each part of the message at both ends.
+//!
+//! A node with `Capability::Sessions` also reads a *run*: small deliveries that follow each other in
+//! one message, and so share its buffer, its number and its checksum.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -13,9 +16,11 @@ use crate::format::message_view::MessageView;
 const PREFIX: [u8; 2] = [VERSION, 7];
 /// At least the size of everything but the message's own bytes.
 const OVERHEAD_BYTES: usize = 48;
-/// A delivery of this size is left to the general decoder. An outbox keeps a large body by
+/// A body of this size is left to the general decoder. An outbox keeps a large body by
 /// reference, which would keep the link's whole read buffer alive.
 const BORROWED_BYTES_MAX: usize = 8 << 10;
+/// The size limit of a run. The link would split a much larger one, and copy it again.
+const RUN_BYTES_MAX: usize = 64 << 10;
 
 /// A delivery to a consumer on another node.
 #[derive(Clone, Copy, Debug)]
@@ -46,19 +51,34 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Reads a message from another node if it is a small and valid delivery.
-    pub(in crate::replication) fn read(bytes: &'a Bytes) -> Option<Self> {
-        if bytes.len() >= BORROWED_BYTES_MAX {
-            return None;
-        }
-        let (consumer, entry, redelivered, exchange, key, properties, body) =
-            postcard::from_bytes(bytes.strip_prefix(&PREFIX)?).ok()?;
+    fn is_small(&self) -> bool {
+        self.message.body.len() < BORROWED_BYTES_MAX
+    }
+
+    /// Returns how many of the first deliveries form a run, and at least 1.
+    pub(in crate::replication) fn run_len(deliveries: &[Self]) -> usize {
+        let mut bytes = 0;
+        let run = deliveries.iter().take_while(|delivery| {
+            bytes += delivery.bytes_max();
+            delivery.is_small() && bytes <= RUN_BYTES_MAX
+        });
+        run.count().max(1)
+    }
+
+    /// Reads a small and valid delivery from the start of `bytes`, which is a part of `owner`. Also
+    /// returns the bytes after it.
+    pub(in crate::replication) fn read(
+        owner: &'a Bytes,
+        bytes: &'a [u8],
+    ) -> Option<(Self, &'a [u8])> {
+        let ((consumer, entry, redelivered, exchange, key, properties, body), rest) =
+            postcard::take_from_bytes(bytes.strip_prefix(&PREFIX)?).ok()?;
         let message = MessageView {
             exchange,
             routing_key: key::decode(key),
             properties,
             body,
-            owner: bytes,
+            owner,
         };
         let delivery = Self {
             consumer,
@@ -66,7 +86,8 @@ impl<'a> Delivery<'a> {
             redelivered,
             message,
         };
-        validate::is_valid_delivery(entry, &message).then_some(delivery)
+        (delivery.is_small() && validate::is_valid_delivery(entry, &message))
+            .then_some((delivery, rest))
     }
 }
 
@@ -93,29 +114,58 @@ mod tests {
         protocol::encode(&message).unwrap()
     }
 
+    fn delivery_of<'a>(key: &'a [u8], body: &'a Bytes) -> Delivery<'a> {
+        Delivery {
+            consumer: u64::MAX,
+            entry: 128,
+            redelivered: true,
+            message: MessageView {
+                exchange: "events",
+                routing_key: RoutingKey::new(key),
+                properties: &[0, 0],
+                body,
+                owner: body,
+            },
+        }
+    }
+
+    #[test]
+    fn a_run_ends_before_a_large_body_or_at_its_limit_and_is_read_in_order() {
+        const LARGE: usize = BORROWED_BYTES_MAX;
+        for (sizes, expected) in [
+            (vec![0, LARGE - 1, 5, LARGE, 1], 3),
+            (vec![LARGE - 1; 9], 7),
+        ] {
+            let bodies = Vec::from_iter(sizes.iter().map(|size| Bytes::from(vec![7; *size])));
+            let all = Vec::from_iter(bodies.iter().map(|body| delivery_of(b"key", body)));
+            assert_eq!(Delivery::run_len(&all), expected);
+
+            let bytes = Bytes::from_iter(all[..expected].iter().flat_map(general_encoding));
+            let (mut rest, mut read_sizes) = (&bytes[..], Vec::new());
+            while let Some((read, after)) = Delivery::read(&bytes, rest) {
+                read_sizes.push(read.message.body.len());
+                rest = after;
+            }
+            assert_eq!(read_sizes, sizes[..expected]);
+            assert!(rest.is_empty());
+        }
+        let (large, small) = (Bytes::from(vec![7; LARGE]), Bytes::new());
+        let large_first = [delivery_of(b"", &large), delivery_of(b"", &small)];
+        assert_eq!(Delivery::run_len(&large_first), 1);
+    }
+
     #[test]
     fn a_delivery_has_the_general_encoding() {
         for (key, body_bytes) in [(&b"orders.eu"[..], 0), (&[0xFF; 255], 300), (b"", 20_000)] {
             let body = Bytes::from(vec![7; body_bytes]);
-            let delivery = Delivery {
-                consumer: u64::MAX,
-                entry: 128,
-                redelivered: true,
-                message: MessageView {
-                    exchange: "events",
-                    routing_key: RoutingKey::new(key),
-                    properties: &[0, 0],
-                    body: &body,
-                    owner: &body,
-                },
-            };
+            let delivery = delivery_of(key, &body);
             let mut bytes = Vec::new();
             delivery.write(&mut bytes);
             assert_eq!(bytes, general_encoding(&delivery));
             assert!(bytes.len() <= delivery.bytes_max());
 
             let bytes = Bytes::from(bytes);
-            let read = Delivery::read(&bytes).map(|read| general_encoding(&read));
+            let read = Delivery::read(&bytes, &bytes).map(|(read, _)| general_encoding(&read));
             let is_small = body_bytes < BORROWED_BYTES_MAX;
             assert_eq!(read.as_deref(), is_small.then_some(&bytes[..]));
         }

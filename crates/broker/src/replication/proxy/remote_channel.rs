@@ -13,9 +13,10 @@ use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, Pause, ReturnCause, TimedOut, TimeoutAction};
 use broker_core::{UserName, VhostName};
-use cluster::NodeId;
+use cluster::{Capability, NodeId};
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
+use smallvec::SmallVec;
 
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
@@ -45,52 +46,73 @@ impl Outbox for RemoteOutbox {
         let Some(this) = self.replication.upgrade() else {
             return 0;
         };
-        let mut delivered_bytes = 0;
+        let mut deliveries = SmallVec::<[Delivery<'_>; 8]>::with_capacity(out.len());
         for outgoing in out {
-            let is_sent = match outgoing {
+            match outgoing {
                 Outgoing::Deliver {
                     consumer_tag,
                     delivery_tag,
                     redelivered,
                     message,
-                } => consumer_tag.parse().ok().map(|consumer| {
-                    let delivery = Delivery {
-                        consumer,
-                        entry: *delivery_tag,
-                        redelivered: *redelivered,
-                        message: *message,
-                    };
-                    delivered_bytes += delivery.bytes_max() as u64;
-                    let write = |frame: &mut Vec<u8>| delivery.write(frame);
-                    this.links
-                        .write_session_message(self.to, delivery.bytes_max(), write)
-                }),
-                Outgoing::CancelConsumer { consumer_tag } => consumer_tag
-                    .parse()
-                    .ok()
-                    .map(|consumer| this.send_to(self.to, &Wire::Cancelled { consumer })),
+                } => {
+                    if let Ok(consumer) = consumer_tag.parse() {
+                        deliveries.push(Delivery {
+                            consumer,
+                            entry: *delivery_tag,
+                            redelivered: *redelivered,
+                            message: *message,
+                        });
+                    }
+                }
+                Outgoing::CancelConsumer { consumer_tag } => {
+                    self.send_deliveries(&this, &deliveries);
+                    deliveries.clear();
+                    if let Ok(consumer) = consumer_tag.parse() {
+                        this.send_to(self.to, &Wire::Cancelled { consumer });
+                    }
+                }
                 // The publishes of a remote channel are confirmed and returned by its own node.
                 Outgoing::Ack { .. }
                 | Outgoing::Nack { .. }
                 | Outgoing::Return { .. }
                 | Outgoing::ReturnFull { .. }
-                | Outgoing::CommitOk => None,
-            };
-            if is_sent == Some(false) {
-                tracing::debug!(
-                    node = self.to.0,
-                    "failed to send a delivery to another node: the session has ended"
-                );
+                | Outgoing::CommitOk => {}
             }
         }
-        if delivered_bytes > 0 {
-            this.record_delivered(self.to, delivered_bytes);
-        }
+        self.send_deliveries(&this, &deliveries);
         this.links.waiting_bytes(self.to)
     }
 }
 
 impl RemoteOutbox {
+    /// Sends deliveries in order, and in runs if the node can read those.
+    fn send_deliveries(&self, replication: &Replication, mut rest: &[Delivery<'_>]) {
+        let links = &replication.links;
+        let uses_runs = rest.len() > 1 && links.supports(self.to, Capability::Sessions);
+        let mut delivered_bytes = 0;
+        while !rest.is_empty() {
+            let count = if uses_runs {
+                Delivery::run_len(rest)
+            } else {
+                1
+            };
+            let (run, after) = rest.split_at(count);
+            let bytes: usize = run.iter().map(Delivery::bytes_max).sum();
+            let write = |frame: &mut Vec<u8>| run.iter().for_each(|one| one.write(frame));
+            if !links.write_session_message(self.to, bytes, write) {
+                tracing::debug!(
+                    node = self.to.0,
+                    "failed to send a delivery to another node: the session has ended"
+                );
+            }
+            delivered_bytes += bytes as u64;
+            rest = after;
+        }
+        if delivered_bytes > 0 {
+            replication.record_delivered(self.to, delivered_bytes);
+        }
+    }
+
     /// Creates the state of a channel that writes to this outbox.
     fn into_channel(
         self,

@@ -17,6 +17,8 @@ use crate::links::{Chunks, LinkError, Links};
 /// After a round of this size the service is notified, because a sender may have paused for the
 /// backlog.
 const DRAINED_NOTICE_BYTES: usize = 512 << 10;
+/// The size of each buffer for the small parts of writes, which would otherwise grow from nothing.
+const COPY_BUFFER_BYTES: usize = 64 << 10;
 const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
 /// After a pause of this length, the writer lets the other runnable tasks queue their frames first.
 /// Tokio would run it after each of them, which takes one write for each group's heartbeat.
@@ -119,7 +121,7 @@ async fn write_link(
         }
     };
     let writing = async {
-        let mut out = Chunks::default();
+        let mut out = Chunks::with_capacity(COPY_BUFFER_BYTES);
         loop {
             let arrived = peer.frame_queued.notified();
             let round_bytes = peer.take(&mut out);
