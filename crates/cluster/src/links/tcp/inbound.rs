@@ -98,7 +98,7 @@ async fn serve(
     let mut incoming = None;
     let mut echoed = Instant::now();
     loop {
-        buffer.reserve(READ_BYTES);
+        prepare_read(&mut buffer);
         let read = time::timeout(SILENCE_MAX, stream.read_buf(&mut buffer))
             .await
             .map_err(|_| LinkError::TimedOut)??;
@@ -151,6 +151,15 @@ async fn serve(
             stream.flush().await?;
             echoed = Instant::now();
         }
+    }
+}
+
+/// Makes space for a read. While a frame in the buffer is in use, as a reply often is, that takes a new
+/// buffer, so the free part of the current one is used first.
+fn prepare_read(buffer: &mut BytesMut) {
+    let is_reclaimed = buffer.is_empty() && buffer.try_reclaim(READ_BYTES);
+    if !is_reclaimed && buffer.capacity() - buffer.len() < READ_BYTES / 2 {
+        buffer.reserve(READ_BYTES);
     }
 }
 
@@ -214,6 +223,25 @@ mod tests {
     use bytes::BufMut;
 
     use super::*;
+
+    #[test]
+    fn a_frame_in_use_causes_a_new_read_buffer_only_when_space_is_short() {
+        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        let start = buffer.as_ptr();
+        buffer.put_slice(b"reply");
+        let reply = buffer.split().freeze();
+        prepare_read(&mut buffer);
+        assert_eq!(buffer.as_ptr(), start.wrapping_add(reply.len()));
+        drop(reply);
+        prepare_read(&mut buffer);
+        assert_eq!(buffer.as_ptr(), start);
+
+        buffer.put_bytes(7, READ_BYTES);
+        let _in_use = buffer.split_to(READ_BYTES - 1);
+        prepare_read(&mut buffer);
+        assert_eq!(buffer[..], [7]);
+        assert!(buffer.capacity() > READ_BYTES);
+    }
 
     #[test]
     fn any_flipped_bit_is_an_error_without_waiting_for_more_bytes() {
