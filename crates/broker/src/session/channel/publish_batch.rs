@@ -40,7 +40,7 @@ pub(super) struct PublishBatch {
     run_start: u32,
     /// Set if the publishes are those of a transaction commit.
     receipt: Option<Arc<CommitReceipt>>,
-    /// The average size of the previous group batches, as an estimate for the next ones.
+    /// The largest size among the previous group batches, as an estimate for the next ones.
     last_bytes: usize,
 }
 
@@ -148,9 +148,9 @@ impl Channel {
         let (channel, node) = (&self.state, &self.node);
         let first = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
         channel.connection.submit(count.into());
-        let (groups, mut bytes) = (others.len() + 1, 0);
+        let mut bytes_max = 0;
         for GroupBatch { encoded, runs } in others.into_iter().chain([current]) {
-            bytes += encoded.batch.len();
+            bytes_max = encoded.batch.len().max(bytes_max);
             if receipt.is_some() {
                 let part = |_| Completion::publish(channel, None, receipt.as_ref());
                 let parts = (0..encoded.count).map(part);
@@ -173,6 +173,6 @@ impl Channel {
                 completions,
             );
         }
-        self.batch.last_bytes = bytes / groups;
+        self.batch.last_bytes = bytes_max;
     }
 }
