@@ -19,6 +19,8 @@ pub(super) const SOCKET_UNSENT_BYTES_MAX: u32 = 256 << 10;
 pub(super) const MORE_PIECES: u32 = 1 << 31;
 /// Set in the length prefix of the last piece of a frame.
 pub(super) const LAST_PIECE: u32 = 1 << 30;
+/// The most capacity that is kept from one round for a later one.
+const KEPT_FRAMES_MAX: usize = 256;
 
 /// Bytes to write, with a length prefix if they begin a frame or a piece.
 pub(super) type Part = (Option<u32>, Bytes);
@@ -121,7 +123,8 @@ impl SendQueue {
             frame.take(frame.bytes, 0, parts);
         }
         if self.round.is_empty() {
-            self.round = mem::take(&mut self.waiting);
+            self.round.shrink_to(KEPT_FRAMES_MAX);
+            mem::swap(&mut self.round, &mut self.waiting);
             self.round_bytes = mem::take(&mut self.bytes);
         }
         let mut taken = 0;
