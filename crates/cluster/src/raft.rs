@@ -19,7 +19,7 @@
 //! | `non_member`, `survey`, `membership` | Nodes that are not members; finding a lost majority; changes of membership |
 //! | `bootstrap`, `log_retention` | Members with an empty log; purging the log |
 //! | `replica` | `Replica`: the log, the links and openraft, which all modules above share |
-//! | `crash_start`, `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `inbox`, `former_leaders`, `latest` | State that needs no other part of the group |
+//! | `crash_start`, `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `spare_members`, `inbox`, `former_leaders`, `latest` | State that needs no other part of the group |
 //! | `validation` | Protection against invalid messages |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
 //! | `salvage` | Rebuilding a damaged log from the copies of other members |
@@ -73,6 +73,7 @@ mod salvage;
 mod sessions;
 mod shared;
 mod snapshot_receive;
+mod spare_members;
 mod spool;
 mod survey;
 mod tasks;

@@ -199,6 +199,15 @@ async fn open_group_on(
     stream: LogStreamId,
     disks: &[Arc<StallingDisk>; 3],
 ) -> Vec<Arc<RaftGroup<Member>>> {
+    open_group_with(nodes, stream, disks, RaftTimeouts::default()).await
+}
+
+async fn open_group_with(
+    nodes: &HashMap<NodeId, Arc<Links>>,
+    stream: LogStreamId,
+    disks: &[Arc<StallingDisk>; 3],
+    times: RaftTimeouts,
+) -> Vec<Arc<RaftGroup<Member>>> {
     let mut members = Vec::new();
     for (node, disk) in NODES.into_iter().zip(disks) {
         let member = Arc::new(Member::default());
@@ -208,7 +217,7 @@ async fn open_group_on(
             &nodes[&node],
             disk.clone(),
             Arc::new(InstantDisk),
-            RaftTimeouts::default(),
+            times,
             StartMode::WithMembers(&NODES),
         );
         members.push(opening.await.unwrap());
@@ -465,4 +474,70 @@ async fn no_entry_is_sent_twice_over_a_slow_link() {
     until_applied(&group, batches).await;
     let sent = NODES.map(|node| traffic.full_batches_to(node));
     assert_eq!(sent, [0, BACKLOG_BATCHES, BACKLOG_BATCHES]);
+}
+
+/// The outgoing links of one node, which take no time.
+struct InstantTransport {
+    from: NodeId,
+    nodes: HashMap<NodeId, Arc<Links>>,
+    frames: AtomicUsize,
+}
+
+impl Transport for InstantTransport {
+    fn send(&self, to: NodeId, frame: Bytes) -> bool {
+        self.frames.fetch_add(1, Ordering::Relaxed);
+        let (from, links) = (self.from, self.nodes[&to].clone());
+        tokio::spawn(async move { links.receive(from, frame) });
+        true
+    }
+
+    fn send_urgent(&self, to: NodeId, frame: Bytes) -> bool {
+        self.send(to, frame)
+    }
+
+    fn is_up(&self, _: NodeId) -> bool {
+        true
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_member_gets_fewer_requests_and_replaces_one_that_stalls() {
+    let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
+    let transports = NODES.map(|from| {
+        let transport = Arc::new(InstantTransport {
+            from,
+            nodes: nodes.clone(),
+            frames: AtomicUsize::new(0),
+        });
+        nodes[&from].connect(transport.clone());
+        transport
+    });
+    let disks = <[Arc<StallingDisk>; 3]>::default();
+    let times = RaftTimeouts {
+        commit_notice_delay_ms: 5,
+        ..RaftTimeouts::default()
+    };
+    let group = open_group_with(&nodes, LogStreamId(1), &disks, times).await;
+    let applied = |member: usize| group[member].machine().applied.load(Ordering::Relaxed);
+    transports[0].frames.store(0, Ordering::Relaxed);
+    for count in 1..=100 {
+        propose(&group[0], 1).await;
+        assert_eq!(applied(0), count, "a commit waits for a spare member");
+    }
+    let frames = transports[0].frames.load(Ordering::Relaxed);
+    assert!(frames < 180, "{frames} frames for 100 entries");
+
+    for disk in &disks[1..] {
+        disk.stall();
+        let count = applied(0) + 5;
+        for _ in 0..5 {
+            propose(&group[0], 1).await;
+        }
+        assert_eq!(applied(0), count, "a commit waits for a stalled member");
+        disk.resume();
+    }
+    until("all members have applied everything", || {
+        (0..3).all(|member| applied(member) == 110)
+    })
+    .await;
 }

@@ -33,6 +33,10 @@ const WINDOW_REQUESTS: usize = 64;
 /// A slow reply means a busy member, whose next entries come later. The delay of a notice grows with
 /// the time of the last reply, to at most this multiple.
 const NOTICE_DELAY_FACTOR_MAX: u32 = 5;
+/// The least time from a small request to the next one, for a member that is spare (`spare_members`).
+const SPARE_INTERVAL: Duration = Duration::from_millis(5);
+/// A request with this many entries is not small. Its member may be catching up.
+const MANY_ENTRIES: u64 = 128;
 /// The interval between queries while no reply arrives.
 const QUERY_EVERY: Duration = Duration::from_millis(200);
 /// How long to wait before retrying when the link is full.
@@ -50,6 +54,8 @@ pub(super) struct AppendStream<'a, S> {
     query_at: Instant,
     /// The commit notice that is held back, and until when.
     notice: Option<(Append, Instant)>,
+    /// Set while the member is spare and no request is unanswered.
+    paused_until: Option<Instant>,
 }
 
 impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
@@ -71,6 +77,7 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
             query: None,
             query_at: Instant::now(),
             notice: None,
+            paused_until: None,
         }
     }
 
@@ -85,6 +92,9 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
     }
 
     async fn next_reply(&mut self) -> Result<Option<AppendResult>, CallError> {
+        if let Some(end) = self.paused_until.take().filter(|end| *end > Instant::now()) {
+            sleep_until(end).await;
+        }
         loop {
             let mut wake_at = Some(self.query_at);
             // A notice is urgent, so it waits until it can overtake no entry.
@@ -213,11 +223,24 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
         Ok(self.on_reply(query, reply))
     }
 
+    fn pause_if_spare(&mut self, answered: &AppendCall) {
+        let Some(last) = answered.last.filter(|_| !self.notice_delay.is_zero()) else {
+            return;
+        };
+        let is_spare = self.replica.record_reply(self.to, last);
+        let entries = last.index - answered.previous.map_or(0, |previous| previous.index);
+        let is_small = answered.bytes < BATCH_BYTES && entries < MANY_ENTRIES;
+        if is_spare && is_small && self.unanswered.is_empty() {
+            self.paused_until = Some(answered.since + SPARE_INTERVAL);
+        }
+    }
+
     fn on_reply(&mut self, call: Option<AppendCall>, reply: AppendResult) -> AppendResult {
         (self.query, self.query_at) = (None, Instant::now() + QUERY_EVERY);
         if let (Some(call), Ok(matched)) = (call, &reply) {
             if call.has_entries() {
                 self.reply_time = call.since.elapsed();
+                self.pause_if_spare(&call);
             }
             self.retention
                 .on_acknowledged(self.to, *matched, call.commit);

@@ -17,6 +17,7 @@ use super::announcement::{AnnouncedLeader, NonMemberView};
 use super::latest::Latest;
 use super::lease::{FollowerAcks, LastContact};
 use super::log::RaftLog;
+use super::spare_members::SpareMembers;
 use super::types::{LogId, Raft, TypeConfig};
 use super::validation::Accepted;
 use crate::group::NodeId;
@@ -38,6 +39,7 @@ pub(super) struct Replica {
     pub(super) last_contact: LastContact,
     pub(super) non_member: NonMemberView,
     pub(super) followers: FollowerAcks,
+    spare_members: SpareMembers,
     /// See `RaftGroup::keep_learners`.
     pub(super) keeps_learners: AtomicBool,
     pub(super) closed: AtomicBool,
@@ -59,6 +61,7 @@ impl Replica {
             last_contact: LastContact::default(),
             non_member: NonMemberView::default(),
             followers: FollowerAcks::default(),
+            spare_members: SpareMembers::default(),
             keeps_learners: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             applied_index: AtomicU64::new(covered),
@@ -176,6 +179,17 @@ impl Replica {
             .replication
             .as_ref()?
             .get(&member.0)?
+    }
+
+    /// Records that a member has acknowledged entries, and returns whether it is spare.
+    pub(super) fn record_reply(&self, member: NodeId, last: LogId) -> bool {
+        let Some(raft) = self.raft.get() else {
+            return false;
+        };
+        let members = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
+        let sets = &members.membership().get_joint_config()[..];
+        self.spare_members
+            .on_reply(member.0, last, self.node().0, sets)
     }
 
     /// Returns whether this leader could transfer its leadership to a member that has the log.
