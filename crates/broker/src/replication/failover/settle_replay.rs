@@ -13,7 +13,7 @@
 //! To empty the buffer, the node periodically asks the leader for a *barrier*. The leader stages an
 //! empty command behind the settlements that it has received. It confirms the barrier when that
 //! command is committed, unless it has stepped down in between. One barrier covers all settlements
-//! of some tens of milliseconds.
+//! of up to a second, because it usually costs a log entry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -43,6 +43,10 @@ const BUFFERED_SETTLEMENTS_MAX: usize = 1 << 20;
 /// How long to wait before requesting another barrier. A request or its confirmation may be lost
 /// when a session ends.
 const BARRIER_RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The interval between barriers that nothing waits for, while fewer than [`MANY_SETTLEMENTS`] are
+/// buffered. The leader commits the settlements without a barrier too.
+const BARRIER_EVERY: Duration = Duration::from_secs(1);
+const MANY_SETTLEMENTS: usize = 1_024;
 
 /// How long a closing channel waits for its settlements to be committed. After that, their group is
 /// assumed to lack a majority.
@@ -72,6 +76,8 @@ struct GroupSettlements {
     first_seq: u64,
     entry_count: usize,
     barrier: Option<PendingBarrier>,
+    /// See [`BARRIER_EVERY`].
+    next_barrier_at: Option<Instant>,
 }
 
 /// The settlements that one channel made in one turn, for one queue and of one kind.
@@ -133,6 +139,7 @@ impl GroupSettlements {
 
     /// Marks all runs as unsent and forgets the pending barrier.
     fn mark_unsent(&mut self) {
+        self.next_barrier_at = None;
         self.barrier = None;
         self.runs.iter_mut().for_each(|run| run.sent_to = None);
     }
@@ -230,6 +237,12 @@ impl SettlementBuffer {
                 due.push((group, leader, ReplayAction::Replay));
                 continue;
             }
+            // Unsent runs are replayed only after the barrier.
+            let may_wait = sent_count == own.runs.len() && own.entry_count < MANY_SETTLEMENTS;
+            if may_wait && own.next_barrier_at > Some(now) {
+                continue;
+            }
+            own.next_barrier_at = Some(now + BARRIER_EVERY);
             let barrier_id = self.barrier_ids.next_id();
             own.barrier = Some(PendingBarrier {
                 id: barrier_id,
@@ -239,6 +252,17 @@ impl SettlementBuffer {
             due.push((group, leader, ReplayAction::RequestBarrier(barrier_id)));
         }
         due
+    }
+
+    /// Makes a barrier due in each group that still has settlements of a channel.
+    fn make_barriers_due(&self, last: &LastSettlements) {
+        for (group, number) in &last.0 {
+            if let Some(mut own) = self.groups.get_mut(group)
+                && own.contains(*number)
+            {
+                own.next_barrier_at = None;
+            }
+        }
     }
 
     /// Drops the runs that a committed barrier covers.
@@ -371,6 +395,7 @@ impl Replication {
     pub(crate) async fn wait_for_settlements(&self, last: &LastSettlements) {
         let end = Instant::now() + CLOSE_TIMEOUT;
         while self.has_buffered_settlements(last) && Instant::now() < end {
+            self.settlement_buffer.make_barriers_due(last);
             self.tick_settlements();
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
@@ -552,6 +577,42 @@ mod tests {
         settled.reset(GROUP);
         settled.on_barrier_committed(GROUP, barrier_id);
         assert_eq!(sent_count(&settled, LEADER), 2);
+    }
+
+    #[test]
+    fn a_barrier_waits_for_its_interval_unless_something_needs_it() {
+        let (settled, start) = (SettlementBuffer::default(), Instant::now());
+        let send = |entries: &[EntryId]| {
+            let ticket = settled.ticket(GROUP, keep(&settled, entries), Some(LEADER));
+            settled.mark_sent(&ticket);
+            ticket
+        };
+        let commits_barrier = |now: Instant| match settled.next_actions(now, leader).pop() {
+            Some((_, _, ReplayAction::RequestBarrier(id))) => {
+                settled.on_barrier_committed(GROUP, id);
+                true
+            }
+            _ => false,
+        };
+        send(&ENTRIES);
+        assert!(commits_barrier(start));
+
+        let mut last = LastSettlements::default();
+        last.record(&send(&ENTRIES));
+        assert!(!commits_barrier(start));
+        settled.make_barriers_due(&last);
+        assert!(commits_barrier(start), "a channel is closing");
+
+        send(&[EntryId(1); MANY_SETTLEMENTS]);
+        assert!(commits_barrier(start), "many are buffered");
+
+        let later = start + BARRIER_EVERY;
+        send(&ENTRIES);
+        assert!(commits_barrier(later));
+
+        send(&ENTRIES);
+        keep(&settled, &ENTRIES);
+        assert!(commits_barrier(later), "a replay waits");
     }
 
     #[test]
