@@ -141,6 +141,12 @@ impl LogDisk for JournalDisk {
         });
     }
 
+    fn append_with_next(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        self.enqueue(stream, index, done, |tag| {
+            self.journal.append_with_next(stream, index, payload, tag)
+        });
+    }
+
     fn stalled_for(&self) -> Duration {
         self.journal.stalled_for()
     }

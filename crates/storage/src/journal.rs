@@ -170,6 +170,18 @@ impl<T: Send + 'static> Journal<T> {
         self.append_record(Priority::Urgent, stream, index, payload.into(), tag)
     }
 
+    /// As `append`, but an idle journal waits for the next record, so that both share a sync. The
+    /// caller must append that record at once.
+    pub fn append_with_next(
+        &self,
+        stream: LogStreamId,
+        index: u64,
+        payload: impl Into<Payload>,
+        tag: T,
+    ) -> Result<(), AppendError> {
+        self.append_record(Priority::WithNext, stream, index, payload.into(), tag)
+    }
+
     fn append_record(
         &self,
         priority: Priority,

@@ -4,6 +4,7 @@
 //! openraft numbers entries from 0, and state machines and the journal from 1. So the *machine
 //! index* of an entry is `index + 1`.
 
+mod commit_schedule;
 mod disk;
 mod overflow;
 mod pending_writes;
@@ -16,11 +17,14 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use storage::{LogStreamId, Position};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
+use self::commit_schedule::CommitSchedule;
 pub use self::disk::{LogDisk, LogDone, LogObserver, control_stream};
 use self::overflow::Overflow;
 use self::pending_writes::PendingWrites;
@@ -47,6 +51,7 @@ struct LogInner {
     applied: OnceLock<watch::Receiver<Option<LogId>>>,
     /// Machine index of the last entry that openraft has committed since the start.
     commit_index: AtomicU64,
+    commit_schedule: Mutex<CommitSchedule>,
     writes: PendingWrites,
     /// Has one more reference for each pending record that a vote must not overtake.
     vote_barriers: Arc<()>,
@@ -67,6 +72,7 @@ impl RaftLog {
             overflow: Overflow::default(),
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
+            commit_schedule: Mutex::default(),
             writes: PendingWrites::default(),
             vote_barriers: Arc::default(),
         }))
@@ -210,6 +216,28 @@ impl RaftLog {
 
     /// Logs the commit index if it has advanced. Nothing waits for the record.
     pub(super) fn note_committed(&self) {
+        self.log_committed(false);
+    }
+
+    /// As `note_committed`, unless entries are expected to carry the record. Then it returns when it
+    /// must be called again.
+    pub(super) fn note_committed_if_due(&self) -> Option<Instant> {
+        let due_at = self.0.commit_schedule.lock().waits_until(Instant::now());
+        if due_at.is_none() {
+            self.note_committed();
+        }
+        due_at
+    }
+
+    /// Lets the entry that is appended next carry the commit index, if that is due.
+    fn note_committed_with_entry(&self) {
+        let is_due = self.0.commit_schedule.lock().on_append(Instant::now());
+        if is_due {
+            self.log_committed(true);
+        }
+    }
+
+    fn log_committed(&self, with_next: bool) {
         let committed = self.committed();
         let mut state = self.0.state.lock();
         let Some(log_id) = committed.filter(|_| committed > state.committed) else {
@@ -217,8 +245,16 @@ impl RaftLog {
         };
         state.committed = committed;
         let record = ControlRecord::Committed(log_id);
-        if let Err(error) = self.append_control(&mut state, &record, None, Box::new(|_| {})) {
-            tracing::warn!(stream = %self.0.stream, %error, "failed to log the commit index");
+        let prepared = self.prepare_control(&mut state, &record, None, Box::new(|_| {}));
+        let (stream, index) = (control_stream(self.0.stream), state.control_index);
+        match prepared {
+            Ok((bytes, done)) if with_next => {
+                self.0.disk.append_with_next(stream, index, bytes, done)
+            }
+            Ok((bytes, done)) => self.0.disk.append(stream, index, bytes, done),
+            Err(error) => {
+                tracing::warn!(stream = %self.0.stream, %error, "failed to log the commit index");
+            }
         }
     }
 
@@ -256,13 +292,14 @@ impl RaftLog {
         }
     }
 
-    fn append_control(
+    /// Encodes and numbers a control record. The caller must append it under the same lock.
+    fn prepare_control(
         &self,
         state: &mut RaftLogState,
         record: &ControlRecord,
         entry_index: Option<u64>,
         on_durable: LogDone,
-    ) -> io::Result<()> {
+    ) -> io::Result<(Bytes, LogDone)> {
         let bytes = control::write(record).map_err(io::Error::other)?;
         state.control_index += 1;
         let observer = Arc::clone(&self.0.observer);
@@ -279,6 +316,17 @@ impl RaftLog {
             }
             on_durable(result);
         });
+        Ok((bytes, done))
+    }
+
+    fn append_control(
+        &self,
+        state: &mut RaftLogState,
+        record: &ControlRecord,
+        entry_index: Option<u64>,
+        on_durable: LogDone,
+    ) -> io::Result<()> {
+        let (bytes, done) = self.prepare_control(state, record, entry_index, on_durable)?;
         let stream = control_stream(self.0.stream);
         if matches!(record, ControlRecord::Vote(_)) && Arc::strong_count(&self.0.vote_barriers) == 1
         {

@@ -124,9 +124,11 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
                 .on_leader_change(last_leader, leader, Instant::now());
             last_leader = leader;
         }
-        if !shared.replica.is_closed() {
-            shared.replica.log.note_committed();
-        }
+        let commit_due_at = if shared.replica.is_closed() {
+            None
+        } else {
+            shared.replica.log.note_committed_if_due()
+        };
         if let Some(members) = membership::unfinished_change(&raft)
             && shared.leading.load(Ordering::Acquire)
         {
@@ -145,6 +147,7 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
         shared.release_held();
         // The timer also catches links that come up later.
         let next = shared.replica.links.next_tick(POLL_EVERY);
+        let next = commit_due_at.map_or(next, |at| at.min(next));
         drop(shared);
         let changed = tokio::time::timeout_at(next, change).await;
         if let Ok(false) = changed {

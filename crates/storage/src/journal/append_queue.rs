@@ -17,6 +17,8 @@ use crate::owner::FlushSink;
 pub(super) enum Priority {
     Urgent,
     Normal,
+    /// As `Normal`, but the journal thread is not woken.
+    WithNext,
 }
 
 /// A record or marker that has been appended but not yet reported to the sink.
@@ -114,13 +116,14 @@ impl<T> AppendQueue<T> {
         }
         let last = state.last_indexes.entry(pending.stream).or_default();
         *last = pending.index.max(*last);
+        let wakes = pending.priority != Priority::WithNext;
         match pending.priority {
             Priority::Urgent => state.urgent.push(pending),
-            Priority::Normal => state.records.push_back(pending),
+            Priority::Normal | Priority::WithNext => state.records.push_back(pending),
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         // If the thread is awake, it checks the queue again before it sleeps and needs no wake-up.
-        let asleep = mem::take(&mut state.asleep);
+        let asleep = wakes && mem::take(&mut state.asleep);
         drop(state);
         if asleep {
             self.wake.notify_one();

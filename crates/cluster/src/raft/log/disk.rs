@@ -20,6 +20,12 @@ pub trait LogDisk: Send + Sync {
         self.append(stream, index, payload, done);
     }
 
+    /// As `append`, for a control record that shares a sync with the next record. The caller must
+    /// append that one at once.
+    fn append_with_next(&self, stream: LogStreamId, index: u64, payload: Bytes, done: LogDone) {
+        self.append(stream, index, payload, done);
+    }
+
     /// Returns how long the disk has had work, of any log, without completing some of it.
     fn stalled_for(&self) -> Duration {
         Duration::ZERO

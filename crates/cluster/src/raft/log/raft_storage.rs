@@ -74,6 +74,9 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I::IntoIter: Send,
     {
         let mut entries = entries.into_iter().peekable();
+        if entries.peek().is_some() {
+            self.note_committed_with_entry();
+        }
         let mut callback = Some(callback);
         let mut state = self.0.state.lock();
         while let Some(entry) = entries.next() {
