@@ -56,8 +56,7 @@ async fn move_to_file(
     file: &Arc<OutboxSpill>,
 ) -> io::Result<Vec<SpilledBlock>> {
     let output = Arc::new(std::mem::take(buffer));
-    let shared = output.clone();
-    file.on_thread(move |file| file.write(&shared.slices()))
+    file.store(output.clone(), WriteBuffer::slices)
         .await
         .inspect_err(|_| *buffer = Arc::unwrap_or_clone(output))
 }

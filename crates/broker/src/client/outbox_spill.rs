@@ -59,11 +59,21 @@ impl OutboxSpill {
         })
     }
 
-    /// Runs an access to the file on a blocking thread, when it has its turn.
+    /// Writes the `slices` of `output` to the file, and returns their blocks in order.
     ///
     /// # Errors
-    /// Those of `access`, or the runtime is stopping.
-    pub async fn on_thread<T: Send + 'static>(
+    /// The file is at its limit or cannot be written, or the runtime is stopping.
+    pub async fn store<T: Send + Sync + 'static>(
+        self: &Arc<Self>,
+        output: Arc<T>,
+        slices: fn(&T) -> Vec<IoSlice<'_>>,
+    ) -> io::Result<Vec<SpilledBlock>> {
+        self.on_thread(move |spill| spill.write(&slices(&output)))
+            .await
+    }
+
+    /// Runs an access to the file on a blocking thread, when it has its turn.
+    async fn on_thread<T: Send + 'static>(
         self: &Arc<Self>,
         access: impl FnOnce(&Arc<Self>) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -75,11 +85,7 @@ impl OutboxSpill {
         result
     }
 
-    /// Writes `output` to the file, and returns its blocks in order. It can wait for the disk.
-    ///
-    /// # Errors
-    /// The file is at its limit, or cannot be written.
-    pub fn write(self: &Arc<Self>, output: &[IoSlice<'_>]) -> io::Result<Vec<SpilledBlock>> {
+    fn write(self: &Arc<Self>, output: &[IoSlice<'_>]) -> io::Result<Vec<SpilledBlock>> {
         let blocks = self.allocate(output.iter().map(|slice| slice.len()).sum())?;
         let mut done = 0;
         for mut rest in output.iter().map(|slice| &slice[..]) {
