@@ -223,6 +223,21 @@ fn a_member_recovers_from_the_deletion_of_each_kind_of_file() {
 }
 
 #[test]
+fn a_new_member_recovers_without_its_only_journal_file_and_its_peers_addresses() {
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::quorum(QUEUE));
+    cluster.channel(1).put_all(QUEUE, texts(QUEUE));
+    expect_caught_up(&cluster);
+    cluster.terminate_nodes(&[3]);
+    // A crash leaves no `log-ends.json`.
+    for file in [Message(70), Named("peers.json"), Named("log-ends.json")] {
+        inflict(&cluster, (3, file, Deletion));
+    }
+    cluster.restart(&[3]);
+    assert_eq!(take_replica(&cluster), texts(QUEUE));
+}
+
+#[test]
 fn different_damage_on_each_member_loses_nothing() {
     for (damage, is_killed) in [
         ([(10, FlippedBit), (11, FlippedBit), (12, FlippedBit)], true),

@@ -120,7 +120,7 @@ pub(crate) fn recover(
         dropped: Vec::new(),
         recovered: Recovered::default(),
     };
-    if !recovery.is_member(&data_dir)
+    if !recovery.is_member(&data_dir, &metadata.read())
         || !is_loss_accepted && recovery.peers(&metadata.read()).is_empty()
     {
         return Err(cause);
@@ -194,7 +194,7 @@ struct MemberRecovery<'a> {
 
 impl MemberRecovery<'_> {
     /// Returns false for the directory of a standalone node, whose records name no leader.
-    fn is_member(&self, data_dir: &DataDir) -> bool {
+    fn is_member(&self, data_dir: &DataDir, metadata: &Metadata) -> bool {
         self.remains
             .logs
             .values()
@@ -202,6 +202,9 @@ impl MemberRecovery<'_> {
             || data_dir.contains(IDENTITY)
                 && !self.remains.checkpoints.contains_key(&METADATA_STORE)
             || data_dir.contains(PEERS)
+            // Only a cluster records these, and it saves them before it saves any log.
+            || metadata.membership().cluster_id().is_some()
+            || metadata.replica_groups().in_use().is_some()
     }
 
     /// Returns the other nodes, with the addresses at which each may be.
