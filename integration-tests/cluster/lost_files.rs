@@ -1,6 +1,7 @@
 //! Members with lost or damaged files of every kind recover from their peers.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
@@ -234,6 +235,38 @@ fn a_new_member_recovers_without_its_only_journal_file_and_its_peers_addresses()
         inflict(&cluster, (3, file, Deletion));
     }
     cluster.restart(&[3]);
+    assert_eq!(take_replica(&cluster), texts(QUEUE));
+}
+
+/// Starts the stopped nodes. A segment of node 3 is truncated while that node waits for the others.
+fn restart_and_truncate_meanwhile(cluster: &mut TestCluster) {
+    let (path, at) = find(cluster, 3, "segments", 10).expect("A file has the message.");
+    let peer = TcpListener::bind(cluster.address(1)).expect("Node 1 has stopped.");
+    peer.set_nonblocking(true).expect("It is open.");
+    let truncate = move || {
+        // A node has read its files when it dials another.
+        expect_soon("node 3 dials", &true, || peer.accept().is_ok());
+        let file = fs::File::options().write(true).open(path);
+        file.and_then(|file| file.set_len(at))
+            .expect("It can be changed.");
+    };
+    cluster.restart_ahead(3, truncate, &[1, 2]);
+}
+
+#[test]
+fn a_member_also_recovers_what_it_loses_during_its_recovery() {
+    let mut cluster = start();
+    cluster.terminate_nodes(&[3]);
+    cluster.terminate_nodes(&[1, 2]);
+    inflict(&cluster, (3, Message(70), Deletion));
+    restart_and_truncate_meanwhile(&mut cluster);
+    // A comparison of the replicas would restore the messages too, but only after the node has voted.
+    let log = cluster.node(3).stderr_tail();
+    assert_eq!(
+        log.matches("this node recovers from its peers").count(),
+        2,
+        "{log}"
+    );
     assert_eq!(take_replica(&cluster), texts(QUEUE));
 }
 

@@ -27,7 +27,7 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::journal::pool;
 use crate::journal::scan::FileAge;
 use crate::location::{FileId, LogStreamId, StoreId};
-use crate::loss::LostFile;
+use crate::loss::{Loss, LostFile};
 use crate::manifest;
 use crate::repair::correction::correct_files;
 use crate::repair::rebuild::{encode_journal_file, encode_segment};
@@ -59,6 +59,8 @@ pub struct DamagedDirectory {
     pub last_ids: BTreeMap<StoreId, u64>,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// What the manifest showed to be lost when the directory was read.
+    losses: Vec<Loss>,
     journal_files: Vec<PathBuf>,
     last_file: FileId,
     /// Where the damage in the checkpoint file begins.
@@ -128,6 +130,7 @@ impl DamagedDirectory {
             last_ids: BTreeMap::new(),
             disk: Arc::clone(disk),
             dir: dir.to_path_buf(),
+            losses: Vec::new(),
             journal_files: Vec::new(),
             last_file: FileId(0),
             checkpoint_damage: None,
@@ -137,6 +140,7 @@ impl DamagedDirectory {
         let listing = manifest::read(&**disk, dir)?.map(|stored| stored.listing);
         for loss in find_losses(&**disk, dir, listing.as_ref())? {
             this.add_finding(&loss.path, loss.file, loss.to_string());
+            this.losses.push(loss);
         }
         this.read_checkpoints()?;
         this.read_journal(listing.as_ref().map(|listing| &listing.journal))?;
@@ -255,12 +259,22 @@ impl DamagedDirectory {
 
     /// Makes the directory open again, with the added segments and, if given, with these records
     /// instead of its journal. Returns where the damaged and replaced files are now.
+    ///
+    /// # Errors
+    /// [`StorageError::Lost`] if more was lost since the directory was read. Nothing has changed then.
     pub fn commit(
         self,
         journal: Option<&[(LogStreamId, u64, Bytes)]>,
         mut repair: Repair,
     ) -> Result<Vec<PathBuf>> {
         let (disk, mut set_aside) = (&*self.disk, Vec::new());
+        // The new manifest would hide a loss that the owner has not made up for.
+        let listing = manifest::read(disk, &self.dir)?.map(|stored| stored.listing);
+        let mut losses = find_losses(disk, &self.dir, listing.as_ref())?;
+        losses.retain(|loss| !self.losses.contains(loss));
+        if !losses.is_empty() {
+            return Err(StorageError::Lost(losses));
+        }
         for path in self.added.iter().map(|key| self.segments.path(*key)) {
             rename(disk, &prepared_path(&path), &path)?;
         }

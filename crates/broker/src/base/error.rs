@@ -116,7 +116,7 @@ impl OpenError {
     /// Returns whether data files are lost or damaged.
     pub(crate) fn is_lost_data(&self) -> bool {
         match self {
-            Self::Storage(error) => error.is_lost_data(),
+            Self::Storage(error) => error.is_lost_data() || error.is_not_found(),
             other => matches!(other, Self::Lost { .. } | Self::OldMetadata { .. }),
         }
     }
