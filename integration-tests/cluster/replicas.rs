@@ -162,6 +162,21 @@ fn a_queue_has_as_many_members_as_it_asks_for_and_others_keep_theirs() {
 }
 
 #[test]
+fn a_group_returns_to_its_members_when_the_queue_that_asked_for_more_is_deleted() {
+    let cluster = TestCluster::of_nodes(NODES, &["quorum.groups=1", "cluster.group_size=2"]);
+    let (channel, http) = (cluster.channel(1), cluster.http(1));
+    channel.declare(&QueueSpec::quorum("usual"));
+    channel.put_all("usual", ["m"]);
+    expect_soon("members", &2, || members(&http, "usual").len());
+    let original = members(&http, "usual");
+    channel.declare(&QueueSpec::quorum("large").argument("x-quorum-initial-group-size", 3));
+    expect_soon("members", &3, || members(&http, "usual").len());
+    channel.delete("large");
+    expect_soon("members", &original, || members(&http, "usual"));
+    assert_eq!(channel.get_soon("usual").text(), "m");
+}
+
+#[test]
 fn a_node_that_was_just_added_removes_another_and_not_itself() {
     let mut cluster = TestCluster::start();
     cluster.channel(1).declare(&QueueSpec::quorum("q"));

@@ -51,6 +51,7 @@ use crate::session::external::{ExternalPermissions, ExternalUser};
 use crate::session::node::{Node, WeakNode};
 use crate::session::{Session, authorize_vhost};
 use crate::stats::counters::MessageCounts;
+use crate::stats::incidents::Incident;
 
 /// The length of a tick. Each tick writes the message removals that no publish batch has carried.
 const TICK: Duration = Duration::from_millis(10);
@@ -80,6 +81,9 @@ const _: () = assert!(SECOND_TICKS.is_multiple_of(QUIET_TICKS));
 
 /// How long a starting node waits before it tries again to reach a majority of its cluster.
 const MAJORITY_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often one start recovers from its peers. Further files can be damaged while it waits for them.
+const RECOVERIES_MAX: usize = 3;
 
 /// The node id used in single-member groups.
 const SOLO_NODE: NodeId = NodeId(1);
@@ -160,7 +164,7 @@ impl Broker {
     async fn open_or_recover(options: BrokerOptions, startup: &Startup) -> Result<Self, OpenError> {
         // An accepted loss can be in items that no start reads.
         let files = member_recovery::accepted_losses(&options);
-        let cause = if files.is_empty() || options.cluster.is_none() {
+        let mut cause = if files.is_empty() || options.cluster.is_none() {
             match Self::open_without_timers(options.clone()).await {
                 Err(cause) if cause.is_lost_data() => cause,
                 opened => return opened,
@@ -168,6 +172,25 @@ impl Broker {
         } else {
             OpenError::Lost { files }
         };
+        let mut incidents = Vec::new();
+        for _ in 0..RECOVERIES_MAX {
+            // A recovery that gives up returns its cause, and is not repeated.
+            let known = cause.to_string();
+            match Self::recover_and_open(options.clone(), cause, startup, &mut incidents).await {
+                Err(next) if next.is_lost_data() && next.to_string() != known => cause = next,
+                opened => return opened,
+            }
+        }
+        Err(cause)
+    }
+
+    /// `unreported` keeps the incidents of a recovery after which the directory still does not open.
+    async fn recover_and_open(
+        options: BrokerOptions,
+        cause: OpenError,
+        startup: &Startup,
+        unreported: &mut Vec<Incident>,
+    ) -> Result<Self, OpenError> {
         let waiting = Arc::new(());
         let (own, startup, caller) = (options.clone(), startup.clone(), Arc::downgrade(&waiting));
         let recovering = tokio::task::spawn_blocking(move || {
@@ -180,6 +203,7 @@ impl Broker {
             spare_batches,
             spare_entries,
         } = recovered.map_err(|error| OpenError::Thread(std::io::Error::other(error)))??;
+        unreported.extend(incidents);
         let broker = Self::open_without_timers(options).await?;
         if let Some(replication) = &broker.node.replication {
             replication.recovered_ends.get_or_init(|| ends);
@@ -188,7 +212,7 @@ impl Broker {
                 replication.keep_spare_batch(stream, index, batch);
             }
         }
-        for incident in incidents {
+        for incident in unreported.drain(..) {
             broker.node.context().stats.report(incident);
         }
         Ok(broker)

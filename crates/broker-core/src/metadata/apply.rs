@@ -184,6 +184,7 @@ impl Metadata {
             | C::RecoverGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
+            | C::RecordEnlargement { .. }
             | C::LocateNode { .. }
             | C::Resize { .. }
             | C::UpgradeRules => Ok(()),
@@ -251,6 +252,7 @@ impl Metadata {
             | C::RecoverGroups { .. }
             | C::SetDefaults { .. }
             | C::EnableFeature { .. }
+            | C::RecordEnlargement { .. }
             | C::LocateNode { .. }
             | C::Resize { .. }
             | C::UpgradeRules => self.apply_cluster_change(change, events),
@@ -513,6 +515,10 @@ impl Metadata {
                 is_configured,
             } => {
                 self.membership.set_cluster_name(name, *is_configured);
+                Ok(())
+            }
+            C::RecordEnlargement { group, original } => {
+                self.record_enlargement(*group, original.as_deref());
                 Ok(())
             }
             C::LocateNode { node, location } => {

@@ -266,6 +266,12 @@ pub enum MetadataChange {
         node: NodeId,
         is_wanted: bool,
     },
+    /// Records the members that a replica group has before it grows for a queue or, with `None`, that
+    /// it has shrunk again. Must not be proposed while any node runs release 0.3.0.
+    RecordEnlargement {
+        group: GroupId,
+        original: Option<Vec<NodeId>>,
+    },
     /// Records or raises the number of replica groups. Must not be proposed before
     /// `Feature::MessageAccounting` is enabled.
     ChangeGroups { step: GroupChange },

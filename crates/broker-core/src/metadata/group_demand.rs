@@ -92,6 +92,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::ids::GroupId;
     use crate::settings::QueueSettings;
 
     fn record(id: u64, kind: &str, size: Option<u32>) -> Arc<QueueRecord> {
@@ -107,6 +108,22 @@ mod tests {
             settings: Arc::new(settings),
             ..serde_json::from_value(stored).expect("a record")
         })
+    }
+
+    #[test]
+    fn a_group_stays_enlarged_while_a_queue_asks_for_more_than_its_original_members() {
+        let (mut metadata, group) = (Metadata::default(), GroupId::from_index(4));
+        let (large, nodes) = (record(1, "quorum", Some(5)), [1, 2, 3, 4].map(NodeId));
+        metadata.put_queue(large.clone());
+        metadata.put_queue(record(2, "quorum", Some(3)));
+        for original in [Some(&nodes[..3]), Some(&nodes[..]), None] {
+            metadata.record_enlargement(group, original);
+            assert_eq!(metadata.members_to_restore(group), None);
+        }
+        metadata.unindex_queue(&large);
+        assert_eq!(metadata.members_to_restore(group), Some(&nodes[..3]));
+        metadata.record_enlargement(group, None);
+        assert!(!metadata.membership().is_enlarged(group));
     }
 
     #[test]

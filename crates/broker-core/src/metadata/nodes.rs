@@ -34,6 +34,9 @@ pub struct ClusterMembership {
     /// The groups to which an operator added a member.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     grown: BTreeSet<GroupId>,
+    /// The groups that have grown for a queue, with the members that they had before.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    enlarged: BTreeMap<GroupId, Vec<NodeId>>,
     /// The first cluster id that the nodes agreed on.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<Box<str>>,
@@ -76,6 +79,11 @@ impl ClusterMembership {
         !self.grown.contains(&group)
             && !self.shrunk.contains(&group)
             && !self.resize.is_moving(group)
+    }
+
+    /// Returns whether a replica group has grown for a queue, and has not shrunk again.
+    pub fn is_enlarged(&self, group: GroupId) -> bool {
+        self.enlarged.contains_key(&group)
     }
 
     pub(super) fn set_member(&mut self, group: GroupId, node: NodeId, is_wanted: bool) {
@@ -130,6 +138,26 @@ impl Metadata {
     /// Returns the recorded cluster membership.
     pub fn membership(&self) -> &ClusterMembership {
         &self.membership
+    }
+
+    /// Returns the original members of an enlarged group, once none of its queues asks for more.
+    pub fn members_to_restore(&self, group: GroupId) -> Option<&[NodeId]> {
+        let original = self.membership.enlarged.get(&group)?;
+        let own = self
+            .group_demands()
+            .find(|demand| Some(demand.group) == group.index());
+        let largest = own.and_then(|demand| demand.sizes.into_iter().flatten().max());
+        (largest.unwrap_or(0) as usize <= original.len()).then_some(original.as_slice())
+    }
+
+    /// A late change neither replaces the original members nor drops them while a queue needs more.
+    pub(super) fn record_enlargement(&mut self, group: GroupId, original: Option<&[NodeId]>) {
+        if let Some(original) = original {
+            let entry = self.membership.enlarged.entry(group);
+            entry.or_insert_with(|| original.to_vec());
+        } else if self.members_to_restore(group).is_some() {
+            self.membership.enlarged.remove(&group);
+        }
     }
 
     pub(super) fn assign_cluster_id(&mut self, id: &str, events: &mut Vec<MetadataEvent>) {

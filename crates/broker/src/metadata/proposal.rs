@@ -66,6 +66,7 @@ fn may_repeat(change: &MetadataChange) -> bool {
             | C::AssignClusterId { .. }
             | C::NameCluster { .. }
             | C::AssignHome { .. }
+            | C::RecordEnlargement { .. }
             | C::LocateNode { .. }
             | C::ChangeGroups { .. }
             | C::RecoverGroups { .. }

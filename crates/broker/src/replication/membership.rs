@@ -2,6 +2,7 @@
 
 pub(crate) mod address_book;
 mod cluster_name;
+mod enlargement;
 pub(super) mod group_count;
 pub(super) mod group_recovery;
 pub(crate) mod group_size;

@@ -17,6 +17,7 @@ use broker_core::metadata::{GroupId, MetadataChange};
 use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
+use super::enlargement;
 use super::voters::{change_voters, non_voters};
 use crate::replication::{ClusterMember, Replication};
 
@@ -320,7 +321,8 @@ impl Replication {
             .filter(|(_, group)| group.is_leading())
         {
             if self.metadata_lease.is_up_to_date()
-                && let Some(change) = self.next_member_change(number)
+                && let Some(change) =
+                    enlargement::advance(self, number, self.next_member_change(number))
             {
                 self.start_member_change(&format!("group {number}"), &**group, change);
             }

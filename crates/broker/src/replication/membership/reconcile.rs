@@ -79,7 +79,10 @@ impl Replication {
         let usual = self.effective_group_size(None);
         let target = self.group_targets().get(&number).copied();
         let size = target.map_or(usual, |target| target.size);
-        count < size || size < usual
+        let metadata = self.engine.metadata.read();
+        let would_shrink = metadata.members_to_restore(number).is_some()
+            || (count > size && metadata.membership().is_enlarged(number));
+        count < size || size < usual || would_shrink
     }
 
     /// Starts a membership change. A leader that is to be removed only transfers its leadership,
