@@ -76,9 +76,7 @@ use self::inherited_links::InheritedLinks;
 use self::lease::{barrier, grant, renew};
 use self::membership::{address_book, group_count, group_recovery, nodes, rebalance};
 use self::metadata_group::ReplicatedMetadata;
-use self::proxy::remote_channel::RemoteChannels;
-use self::proxy::settle::UnsentSettlements;
-use self::proxy::{delivery_credit, held_batches, publish, receipts, registry};
+use self::proxy::Proxy;
 use self::queue_group::ReplicatedGroup;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
@@ -108,7 +106,7 @@ pub(crate) struct Replication {
     pub(crate) group_counts: group_count::GroupCounts,
     pub(crate) survey_findings: group_recovery::SurveyFindings,
     recovering_groups: lost_log::RecoveringGroups,
-    pub(crate) attachments: registry::Attachments,
+    pub(crate) proxy: Proxy,
     pending_calls: rpc::PendingCalls,
     pending_connections: connection_limits::PendingConnections,
     repairs: repair::Repairs,
@@ -124,12 +122,6 @@ pub(crate) struct Replication {
     epochs: epochs::Epochs,
     silent_nodes: silent_nodes::SilentNodes,
     deletions: deletion::Deletions,
-    receipts: receipts::Receipts,
-    delivery_credit: delivery_credit::DeliveryCredit,
-    held_batches: held_batches::HeldBatches,
-    unsent_settlements: UnsentSettlements,
-    remote_channels: RemoteChannels,
-    remote_batches: publish::RemoteBatches,
     leader_balancer: rebalance::LeaderBalancer,
     settlement_buffer: settle_replay::SettlementBuffer,
 
@@ -186,7 +178,7 @@ impl Replication {
             group_counts: group_count::GroupCounts::default(),
             survey_findings: group_recovery::SurveyFindings::default(),
             recovering_groups: lost_log::RecoveringGroups::default(),
-            attachments: registry::Attachments::default(),
+            proxy: Proxy::default(),
             pending_calls: rpc::PendingCalls::default(),
             pending_connections: Default::default(),
             repairs: repair::Repairs::default(),
@@ -199,12 +191,6 @@ impl Replication {
             epochs: Default::default(),
             silent_nodes: Default::default(),
             deletions: Default::default(),
-            receipts: Default::default(),
-            delivery_credit: Default::default(),
-            held_batches: Default::default(),
-            unsent_settlements: UnsentSettlements::default(),
-            remote_channels: RemoteChannels::default(),
-            remote_batches: publish::RemoteBatches::default(),
             leader_balancer: rebalance::LeaderBalancer::default(),
             settlement_buffer: settle_replay::SettlementBuffer::default(),
 

@@ -139,7 +139,7 @@ impl Broker {
         // them from the client's side.
         let replication = self.node().replication.as_deref();
         let mut attached = replication
-            .map(|replication| replication.attachments.list())
+            .map(|replication| replication.proxy.attachments().list())
             .unwrap_or_default();
         for consumer in &mut seen {
             if let Some(own) = attached.remove(&consumer.id) {

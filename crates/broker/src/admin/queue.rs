@@ -303,7 +303,7 @@ impl Broker {
     /// whose leader does not answer is left out.
     pub async fn current_queue_counts(&self, queues: &[QueueId]) -> BTreeMap<QueueId, QueueCounts> {
         if let Some(replication) = &self.node().replication {
-            return replication.current_counts(queues).await;
+            return replication.proxy.current_counts(replication, queues).await;
         }
         queues
             .iter()

@@ -145,7 +145,11 @@ async fn a_node_that_no_longer_leads_does_not_pass_on_the_purge_of_another_node(
             request: 1,
             unanswered_ms: None,
         };
-        let response = replication.unwrap().serve_purge(queue.unwrap(), call).await;
+        let replication = replication.unwrap();
+        let response = replication
+            .proxy
+            .serve_purge(&replication, queue.unwrap(), call)
+            .await;
         purged.extend(matches!(response, CallResponse::Purged { .. }).then_some(()));
     }
     assert!(purged.len() < brokers.len(), "a follower has passed it on");

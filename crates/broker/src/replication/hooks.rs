@@ -40,47 +40,47 @@ impl ClusterHooks for Replication {
         entries: &[EntryId],
         how: Settlement,
     ) -> bool {
-        Self::settle_remote(self, queue, channel, entries, how)
+        self.proxy.settle_remote(self, queue, channel, entries, how)
     }
 
     fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
-        Self::record_pause(self, consumer, why, paused);
+        self.proxy.record_pause(self, consumer, why, paused);
     }
 
     fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        Self::pause_remote(self, queue, consumer, why);
+        self.proxy.pause_remote(self, queue, consumer, why);
     }
 
     fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        Self::resume_remote(self, queue, consumer, why);
+        self.proxy.resume_remote(self, queue, consumer, why);
     }
 
     fn grant_credit(&self, leader: NodeId, wait: &MemoryWait) {
-        Self::grant_credit(self, leader, wait);
+        self.proxy.grant_credit(self, leader, wait);
     }
 
     fn pause_remote_consumers(&self, connection: ConnectionId) {
-        Self::pause_remote_consumers(self, connection);
+        self.proxy.pause_remote_consumers(self, connection);
     }
 
     fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
-        Self::forget_channel(self, queue, channel);
+        self.proxy.forget_channel(self, queue, channel);
     }
 
     fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause) {
-        Self::detach_remote(self, queue, channel, cause);
+        self.proxy.detach_remote(self, queue, channel, cause);
     }
 
     fn cancel_attached(&self, queue: QueueId) {
-        self.attachments.cancel_all(queue);
+        self.proxy.attachments().cancel_all(queue);
     }
 
     fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<[ConsumerId; 4]> {
-        self.attachments.of_channel(channel)
+        self.proxy.attachments().of_channel(channel)
     }
 
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
-        Self::capacity_leader(self, queue)
+        self.proxy.capacity_leader(self, queue)
     }
 
     fn readers_at_leader(&self, queue: &Queue) -> Option<Readers> {
@@ -93,11 +93,11 @@ impl ClusterHooks for Replication {
     }
 
     fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {
-        Self::send_reports(self, queue, leader, reports);
+        self.proxy.send_reports(self, queue, leader, reports);
     }
 
     fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>) {
-        Self::distribute_grants(self, queue, grants);
+        self.proxy.distribute_grants(self, queue, grants);
     }
 
     fn is_live_peer(&self, node: NodeId) -> bool {
@@ -112,7 +112,8 @@ impl ClusterHooks for Replication {
     }
 
     fn give_up_unsent(&self, to: NodeId, payload: &[u8], completions: &[Completion]) {
-        self.give_up_batch(to, false, payload, completions);
+        self.proxy
+            .give_up_batch(self, to, false, payload, completions);
     }
 
     fn unused_queue_removal(
@@ -134,7 +135,7 @@ impl ClusterHooks for Replication {
     }
 
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
-        Self::forward_reply(self, to, name, reply);
+        self.proxy.forward_reply(self, to, name, reply);
     }
 
     fn remote_group(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Completion>> {
@@ -175,7 +176,7 @@ impl PeerEvents for Replication {
     }
 
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId) {
-        Self::remove_attachment(self, queue, consumer);
+        self.proxy.remove_attachment(self, queue, consumer);
     }
 
     fn consumer_activated(&self, queue: QueueId, consumer: Option<ConsumerId>) {
@@ -191,15 +192,16 @@ impl PeerEvents for Replication {
     }
 
     fn sends_receipts(&self, channel: ChannelId) -> bool {
-        self.uses_receipts(node_of_id(channel.0))
+        self.proxy.uses_receipts(self, node_of_id(channel.0))
     }
 
     fn take_credit(&self, channel: ChannelId, wait: &MemoryWait) -> bool {
-        self.take_credit_of(node_of_id(channel.0), channel, wait)
+        self.proxy
+            .take_credit_of(self, node_of_id(channel.0), channel, wait)
     }
 
     fn deliveries_timed_out(&self, queue: QueueId, late: &TimedOut) {
-        Self::notify_timed_out(self, queue, late);
+        self.proxy.notify_timed_out(self, queue, late);
     }
 
     fn delivered_no_ack(&self, queue: &Queue, entries: &[EntryId]) {

@@ -23,7 +23,7 @@ impl Service for Replication {
         let mut rest = &message[..];
         while let Some((delivery, after)) = Delivery::read(&message, rest) {
             self.context().activity.record();
-            self.on_remote_delivery(from, delivery);
+            self.proxy.on_remote_delivery(self, from, delivery);
             if after.is_empty() {
                 return;
             }
@@ -40,7 +40,7 @@ impl Service for Replication {
 
     fn run_turn(&self, work: &mut dyn FnMut()) {
         outbox::turn(work);
-        self.flush_receipts();
+        self.proxy.flush_receipts(self);
     }
 
     fn peer_status(&self, node: NodeId) -> PeerStatus {
@@ -52,8 +52,7 @@ impl Service for Replication {
     }
 
     fn drained(&self) {
-        self.use_grants();
-        self.remote_channels.resume(self);
+        self.proxy.on_links_drained(self);
     }
 
     fn up(&self, node: NodeId) {
@@ -71,19 +70,16 @@ impl Service for Replication {
 
     fn session_began(&self, node: NodeId) {
         self.record_session_change(node, false);
-        self.with_window(node, |window| window.reopen());
+        self.proxy.with_window(self, node, |window| window.reopen());
         self.request_resyncs_from(node);
         self.repeat_lost_messages(node);
     }
 
     fn session_ended(&self, node: NodeId, has_restarted: bool) {
         self.record_session_change(node, has_restarted);
-        self.invalidate_attachments(node);
+        self.proxy.invalidate_attachments(self, node);
         self.settlement_buffer.on_link_change(node);
-        self.give_up_remote_batches(node, has_restarted);
-        self.held_batches.drop_from(node);
-        self.remote_channels.detach_all(self, node);
-        self.forget_credit(node);
+        self.proxy.on_session_ended(self, node, has_restarted);
     }
 }
 
@@ -107,7 +103,7 @@ impl Replication {
                 number,
                 queue,
                 call,
-            } => self.on_call(from, number, queue, call),
+            } => self.proxy.on_call(self, from, number, queue, call),
             Wire::TimedCall {
                 deadline_ms,
                 number,
@@ -118,7 +114,7 @@ impl Replication {
                     let response = CallResponse::Error(WireError::Unavailable);
                     self.send_to(from, &Wire::Response { number, response });
                 } else {
-                    self.on_call(from, number, queue, call);
+                    self.proxy.on_call(self, from, number, queue, call);
                 }
             }
             Wire::Response { number, response } => {
@@ -138,7 +134,7 @@ impl Replication {
             | Wire::Blocked { queue, .. }
             | Wire::WasActive { queue, .. }
             | Wire::Unacked { queue, .. } => {
-                if let Some(queue) = self.led_queue(queue) {
+                if let Some(queue) = self.proxy.led_queue(self, queue) {
                     self.dispatch_to_led_queue(from, &queue, message);
                 }
             }
@@ -155,18 +151,19 @@ impl Replication {
                     redelivered,
                     message,
                 };
-                self.on_remote_delivery(from, delivery);
+                self.proxy.on_remote_delivery(self, from, delivery);
             }
-            Wire::DeliveredBytes(total) => self.on_delivered_bytes(from, total),
-            Wire::DeliveryLimit(limit) => {
-                self.with_window(from, |window| window.raise_limit(limit))
-            }
-            Wire::CreditRequest(credit) => self.on_credit_request(from, credit),
-            Wire::CreditGrant(credit) => self.on_credit_grant(from, credit),
-            Wire::CreditUsed { consumer } => self.on_credit_used(from, consumer),
-            Wire::Cancelled { consumer } => {
-                self.attachments.on_cancelled_by(from, ConsumerId(consumer))
-            }
+            Wire::DeliveredBytes(total) => self.proxy.on_delivered_bytes(self, from, total),
+            Wire::DeliveryLimit(limit) => self
+                .proxy
+                .with_window(self, from, |window| window.raise_limit(limit)),
+            Wire::CreditRequest(credit) => self.proxy.on_credit_request(self, from, credit),
+            Wire::CreditGrant(credit) => self.proxy.on_credit_grant(self, from, credit),
+            Wire::CreditUsed { consumer } => self.proxy.on_credit_used(self, from, consumer),
+            Wire::Cancelled { consumer } => self
+                .proxy
+                .attachments()
+                .on_cancelled_by(from, ConsumerId(consumer)),
             Wire::ActiveConsumer { queue, consumer } => {
                 self.on_active_consumer(from, queue, ConsumerId(consumer))
             }
@@ -194,30 +191,32 @@ impl Replication {
                 leader,
             } => {
                 if let Some(queue) = self.context().queue(queue) {
-                    self.on_grants(&queue, &grants, leader);
+                    self.proxy.on_grants(self, &queue, &grants, leader);
                 }
             }
             Wire::Reattach => {
                 self.gossip.link_reset(self, from);
                 if !self.links.supports(from, Capability::Sessions) {
-                    self.invalidate_attachments(from);
+                    self.proxy.invalidate_attachments(self, from);
                     self.repeat_lost_messages(from);
-                    self.give_up_remote_batches(from, false);
+                    self.proxy.give_up_remote_batches(self, from, false);
                 }
             }
-            Wire::ReattachQueue { queue } => self.attachments.invalidate_queue(queue, from),
+            Wire::ReattachQueue { queue } => self.proxy.attachments().invalidate_queue(queue, from),
             Wire::DeliveryAges {
                 queue,
                 channel_id,
                 ages_ms,
             } => self.on_delivery_ages(queue, channel_id, ages_ms),
             Wire::ReattachGroup { stream } => self
-                .attachments
+                .proxy
+                .attachments()
                 .invalidate_group(storage::LogStreamId(stream), from),
             Wire::Publish {
                 number,
                 batch: payload,
-            } => self.on_remote_publish(
+            } => self.proxy.on_remote_publish(
+                self,
                 from,
                 ReceivedBatch {
                     number,
@@ -231,7 +230,8 @@ impl Replication {
                 batch: payload,
             } => {
                 let clock_offset_ms = clock::now().0.wrapping_sub(now_ms).cast_signed();
-                self.on_remote_publish(
+                self.proxy.on_remote_publish(
+                    self,
                     from,
                     ReceivedBatch {
                         number,
@@ -243,7 +243,7 @@ impl Replication {
             Wire::PublishResult {
                 number,
                 rejected: refused,
-            } => self.on_publish_result(number, &refused),
+            } => self.proxy.on_publish_result(self, number, &refused),
             Wire::ResyncRequest { group } => self.on_resync_request(from, group),
             Wire::ResyncDone { group } => self.on_resync_done(from, group),
             Wire::ReplaySettlements {
@@ -292,7 +292,7 @@ impl Replication {
                 channel_number,
                 client_name,
             } => self
-                .remote_channels
+                .proxy
                 .on_channel_client(channel_id, channel_number, client_name),
             Wire::MetadataApplied { index } => self.apply_barrier.pass([from], index),
             Wire::WithoutLease { index, nodes } => self.apply_barrier.pass(nodes, index),
@@ -396,7 +396,9 @@ impl Replication {
             }
             Wire::WasActive { consumer, .. } => self.on_was_active(queue, ConsumerId(consumer)),
             Wire::CancelDelete { .. } => self.end_deletion(queue),
-            Wire::Blocked { reports, .. } => self.on_blocked_channels(queue, from.0, reports),
+            Wire::Blocked { reports, .. } => {
+                self.proxy.on_blocked_channels(self, queue, from.0, reports)
+            }
             Wire::Unacked {
                 channel_id: channel_state,
                 channel_number: channel,

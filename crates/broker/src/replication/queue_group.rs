@@ -316,9 +316,12 @@ impl StateMachine for ReplicatedGroup {
             }
         });
         replication
-            .attachments
+            .proxy
+            .attachments()
             .invalidate_group(self.stream(), replication.me());
-        replication.request_reattach(self.stream());
+        replication
+            .proxy
+            .request_reattach(&replication, self.stream());
     }
 }
 

@@ -34,7 +34,7 @@ impl Replication {
     pub(crate) fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>> {
         let this = self.weak_self.upgrade()?;
         wait_for(async move {
-            let block = this.read_other_replicas(stream, offset).await;
+            let block = this.proxy.read_other_replicas(&this, stream, offset).await;
             if block.is_none() {
                 this.confirm_loss(stream, offset).await;
             }

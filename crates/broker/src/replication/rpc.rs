@@ -275,7 +275,7 @@ impl Replication {
     /// Returns a settlement in a form that the node can read.
     pub(super) fn wire_settlement(&self, to: NodeId, how: Settlement) -> WireSettlement {
         match how {
-            Settlement::AutoAck if !self.uses_receipts(to) => WireSettlement::Ack,
+            Settlement::AutoAck if !self.proxy.uses_receipts(self, to) => WireSettlement::Ack,
             how => WireSettlement::of(how),
         }
     }

@@ -19,11 +19,7 @@ impl Replication {
     /// `is_quiet` says that the next call may be a whole `TickGrid::IDLE_PERIOD` away.
     pub(crate) fn tick_cluster(self: &Arc<Self>, is_quiet: bool) {
         self.tick_epochs();
-        self.remote_channels.drop_unused();
-        self.tick_delivery_credit();
-        self.remote_channels.resume(self);
-        self.release_held_batches();
-        self.tick_attachments();
+        self.proxy.tick(self);
         self.respond_to_resyncs();
         self.tick_resyncs();
         self.tick_silent_nodes();

@@ -35,7 +35,12 @@ impl Node {
         deferred: &mut Deferred,
     ) -> Result<(), CallError> {
         match &self.replication {
-            Some(replication) => replication.attach(queue, channel, consumer, deferred).await,
+            Some(replication) => {
+                replication
+                    .proxy
+                    .attach(replication, queue, channel, consumer, deferred)
+                    .await
+            }
             None => queue
                 .add_consumer(self.context(), channel, consumer, deferred)
                 .map_err(CallError::Queue),
@@ -51,7 +56,8 @@ impl Node {
     ) {
         match &self.replication {
             Some(replication) => replication
-                .attachments
+                .proxy
+                .attachments()
                 .set_consumer_arguments(queue, consumer, arguments),
             None => queue.set_consumer_arguments(consumer, arguments),
         }
@@ -73,8 +79,11 @@ impl Node {
             }
         }
         let replication = self.replication.as_deref();
-        let sent_to =
-            replication.and_then(|replication| replication.set_prefetch(consumer, prefetch));
+        let sent_to = replication.and_then(|replication| {
+            replication
+                .proxy
+                .set_prefetch(replication, consumer, prefetch)
+        });
         self.engine.with_queue(queue, |deferred| {
             queue.set_prefetch(self.context(), consumer, prefetch, deferred)
         });
@@ -87,14 +96,17 @@ impl Node {
             || self
                 .replication
                 .as_ref()
-                .is_some_and(|replication| replication.attachments.contains(consumer))
+                .is_some_and(|replication| replication.proxy.attachments().contains(consumer))
     }
 
     /// Waits for the deliveries that another node has already sent to a consumer that is about to
     /// be cancelled.
     pub(super) async fn await_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
         if let Some(replication) = &self.replication {
-            replication.drain_deliveries(queue, consumer).await;
+            replication
+                .proxy
+                .drain_deliveries(replication, queue, consumer)
+                .await;
         }
     }
 
@@ -102,14 +114,19 @@ impl Node {
     /// other nodes see their effects.
     pub(super) async fn await_leaders(&self, queues: &[Arc<Queue>]) {
         if let Some(replication) = &self.replication {
-            Box::pin(replication.await_leaders(queues)).await;
+            Box::pin(replication.proxy.await_leaders(replication, queues)).await;
         }
     }
 
     /// Returns whether a requester with this direct reply address exists on any node.
     pub(super) async fn has_requester(&self, name: &str) -> bool {
         match (&self.replication, remote_requester_node(&self.engine, name)) {
-            (Some(replication), Some((_, node))) => replication.has_requester(node, name).await,
+            (Some(replication), Some((_, node))) => {
+                replication
+                    .proxy
+                    .has_requester(replication, node, name)
+                    .await
+            }
             _ => self.engine.direct_replies.has_local_requester(name),
         }
     }
@@ -123,7 +140,12 @@ impl Node {
         no_ack: bool,
     ) -> Result<Option<Option<RemoteFetched>>, CallError> {
         match &self.replication {
-            Some(replication) => replication.get_remote(queue, channel, no_ack).await,
+            Some(replication) => {
+                replication
+                    .proxy
+                    .get_remote(replication, queue, channel, no_ack)
+                    .await
+            }
             None => Ok(None),
         }
     }
@@ -191,7 +213,9 @@ impl Node {
         let channel = channel.id;
         match &self.replication {
             Some(replication) if self.context().is_remote(queue) => {
-                replication.extend_timeout_remote(queue, channel, entry);
+                replication
+                    .proxy
+                    .extend_timeout_remote(replication, queue, channel, entry);
                 true
             }
             _ => self.engine.with_queue(queue, |deferred| {
@@ -209,9 +233,9 @@ impl Node {
         reason: &str,
     ) -> bool {
         match &self.replication {
-            Some(replication) if self.context().is_remote(queue) => {
-                replication.set_reason_remote(queue, channel, entry, reason)
-            }
+            Some(replication) if self.context().is_remote(queue) => replication
+                .proxy
+                .set_reason_remote(replication, queue, channel, entry, reason),
             _ => queue.set_application_reason(channel, entry, reason),
         }
     }
@@ -220,7 +244,12 @@ impl Node {
     /// ready messages and consumers.
     pub(super) async fn touch_declared(&self, queue: &Queue) -> Result<(u64, u64), Refusal> {
         let counts = match &self.replication {
-            Some(replication) => replication.redeclare_at_leader(queue).await?,
+            Some(replication) => {
+                replication
+                    .proxy
+                    .redeclare_at_leader(replication, queue)
+                    .await?
+            }
             None => queue.touch().then(|| queue.declare_ok_counts()),
         };
         counts.ok_or_else(|| Refusal::QueueNotFound {
@@ -239,7 +268,7 @@ impl Node {
             ));
         }
         let purged = match &self.replication {
-            Some(replication) => replication.purge(queue).await?,
+            Some(replication) => replication.proxy.purge(replication, queue).await?,
             None => self
                 .engine
                 .purge_local(queue)
@@ -329,7 +358,12 @@ impl Node {
         empty: bool,
     ) -> Result<Option<(u64, u64)>, Refusal> {
         match &self.replication {
-            Some(replication) => replication.prepare_deletion(queue, unused, empty).await,
+            Some(replication) => {
+                replication
+                    .proxy
+                    .prepare_deletion(replication, queue, unused, empty)
+                    .await
+            }
             None if unused || empty => Ok(Some(queue.begin_deletion_if(unused, empty))),
             None => Ok(Some(queue.declare_ok_counts())),
         }
@@ -338,7 +372,7 @@ impl Node {
     /// Reopens a queue whose conditional deletion has not taken place.
     pub(crate) fn cancel_deletion(&self, queue: &Queue) {
         match &self.replication {
-            Some(replication) => replication.cancel_deletion(queue),
+            Some(replication) => replication.proxy.cancel_deletion(replication, queue),
             None => queue.cancel_deletion(),
         }
     }

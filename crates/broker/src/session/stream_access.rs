@@ -42,7 +42,7 @@ impl Node {
         let stream = stream_of(queue)?;
         let at_leader = match &self.replication {
             Some(own) if !self.has_local_replica(queue) => {
-                own.named_offsets_at_leader(queue).await?
+                own.proxy.named_offsets_at_leader(own, queue).await?
             }
             _ => None,
         };
@@ -61,7 +61,11 @@ impl Node {
         // Read first: a value that leaves the pending ones has been committed.
         let pending = name.and_then(|name| stream.pending_offsets.get(name));
         let at_leader = match &self.replication {
-            Some(own) => own.stream_bounds_at_leader(queue, time, name).await?,
+            Some(own) => {
+                own.proxy
+                    .stream_bounds_at_leader(own, queue, time, name)
+                    .await?
+            }
             None => None,
         };
         let mut bounds = at_leader.unwrap_or_else(|| stream.bounds(time, name));
@@ -109,7 +113,10 @@ impl Node {
         let local = self.engine.read_repaired(stream_of(queue)?, offset).await;
         match &self.replication {
             Some(replication) if matches!(local, ReadOutcome::End) => {
-                let remote = replication.read_stream_at_leader(queue, offset).await?;
+                let remote = replication
+                    .proxy
+                    .read_stream_at_leader(replication, queue, offset)
+                    .await?;
                 Ok(remote.unwrap_or(local))
             }
             _ => Ok(local),

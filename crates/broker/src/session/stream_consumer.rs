@@ -169,7 +169,11 @@ impl StreamConsumer {
         if let Some(replication) = &node.replication
             && !replication.has_replica(replication.me(), self.queue.driver)
         {
-            match replication.poll_stream_at_leader(&self.queue, offset).await {
+            match replication
+                .proxy
+                .poll_stream_at_leader(replication, &self.queue, offset)
+                .await
+            {
                 Some(remote) => return remote,
                 None => sleep(LEADER_RETRY_DELAY).await,
             }

@@ -24,7 +24,7 @@ impl Replication {
         queue: QueueId,
         consumer: Option<ConsumerId>,
     ) {
-        self.attachments.set_active(queue, consumer);
+        self.proxy.attachments().set_active(queue, consumer);
         let consumer = consumer.map_or(0, |own| own.0);
         for node in self.other_nodes() {
             self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
@@ -45,7 +45,8 @@ impl Replication {
             .queue(queue)
             .map(|queue| self.queue_leader(&queue));
         if leader == Some(Leader::Remote(from)) && !self.has_given_up_on(from) {
-            self.attachments
+            self.proxy
+                .attachments()
                 .set_active(queue, Some(consumer).filter(|own| own.0 != 0));
         }
     }
@@ -58,7 +59,7 @@ impl Replication {
         queue: &Arc<Queue>,
         consumer: ConsumerId,
     ) {
-        if self.attachments.active_consumer(queue.id) != Some(consumer) {
+        if self.proxy.attachments().active_consumer(queue.id) != Some(consumer) {
             return;
         }
         if leader == self.me() {

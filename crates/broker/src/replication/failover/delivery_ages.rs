@@ -95,7 +95,7 @@ impl Replication {
         channel: ChannelId,
         ages_ms: Vec<(u64, u64)>,
     ) {
-        if let Some(queue) = self.led_queue(queue) {
+        if let Some(queue) = self.proxy.led_queue(self, queue) {
             let ages = ages_ms
                 .into_iter()
                 .map(|(id, ms)| (EntryId(id), Millis(ms)));

@@ -58,8 +58,9 @@ impl Replication {
                 close_if_holding(self.context(), &channel, group);
             }
             self.settlement_buffer.discard(group);
-            self.unsent_settlements
-                .remove_where(|settle| is_in_group(self.context(), settle.queue, group));
+            self.proxy.remove_unsent_settlements(|settle| {
+                is_in_group(self.context(), settle.queue, group)
+            });
         }
     }
 }

@@ -291,7 +291,7 @@ impl Replication {
             self.schedule_resync_response(group, leader);
         }
         if let Some(this) = self.weak_self.upgrade() {
-            this.tick_attachments();
+            this.proxy.tick_attachments(&this);
         }
     }
 
@@ -321,7 +321,7 @@ impl Replication {
                 self.settlement_buffer.reset(group);
                 // Unsent acks and discards are also in the settlement buffer, which is replayed
                 // below.
-                self.unsent_settlements.remove_where(|settle| {
+                self.proxy.remove_unsent_settlements(|settle| {
                     !matches!(settle.how, Settlement::Requeue(_))
                         && is_in_group(self.context(), settle.queue, group)
                 });
@@ -417,7 +417,10 @@ impl Replication {
             let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
-                if own.consumer.is_none_or(|id| !self.attachments.contains(id)) {
+                if own
+                    .consumer
+                    .is_none_or(|id| !self.proxy.attachments().contains(id))
+                {
                     loose.entry(own.queue).or_default().push(own.entry);
                 }
             }
@@ -444,7 +447,7 @@ impl Replication {
                     entries: entries.iter().map(|entry| entry.0).collect(),
                 };
                 self.send_to(leader, &unacked);
-                self.send_channel_client(leader, &channel);
+                self.proxy.send_channel_client(self, leader, &channel);
             }
         }
     }
@@ -452,12 +455,12 @@ impl Replication {
     /// Returns whether all consumers of the group's queues are attached to this leader, and no
     /// settlements for those queues are unsent.
     fn is_group_attached(&self, group: GroupId, leader: NodeId) -> bool {
-        let mut own = self.attachments.iter();
+        let mut own = self.proxy.attachments().iter();
         own.all(|own| {
             own.queue.driver != QueueDriver::Replicated(group) || own.is_attached_to(leader)
         }) && !self
-            .unsent_settlements
-            .has_any(|queue| is_in_group(self.context(), queue, group))
+            .proxy
+            .has_unsent_settlements(|queue| is_in_group(self.context(), queue, group))
     }
 
     /// Handles a node's message that its resync response is complete.
@@ -525,7 +528,8 @@ impl Replication {
     ) {
         let (queue, remote_channel) = (
             self.context().queue(queue),
-            self.remote_channel(from, channel_state, channel),
+            self.proxy
+                .remote_channel(self, from, channel_state, channel),
         );
         if let Some(queue) = queue {
             queue.reserve_entries(self.context(), &remote_channel, entries);

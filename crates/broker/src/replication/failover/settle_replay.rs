@@ -410,8 +410,8 @@ impl Replication {
         let leader_of = |group| {
             let leader = self.group_leader(group)?;
             let has_unsent = self
-                .unsent_settlements
-                .has_any(|queue| is_in_group(self.context(), queue, group));
+                .proxy
+                .has_unsent_settlements(|queue| is_in_group(self.context(), queue, group));
             (!has_unsent && !self.is_unreachable(leader)).then_some(leader)
         };
         for (group, leader, due) in self

@@ -47,7 +47,7 @@ impl Replication {
             .machine()
             .resync()
             .absent();
-        let active = self.attachments.active_consumer(queue.id);
+        let active = self.proxy.attachments().active_consumer(queue.id);
         (!absent.is_empty()).then(|| active.is_some_and(|own| absent.contains(&node_of_id(own.0))))
     }
 
@@ -108,7 +108,7 @@ impl Replication {
     /// its channels.
     fn pause_consumers_of(&self, node: NodeId) -> Vec<QueueId> {
         let mut replicated = Vec::new();
-        self.remote_channels
+        self.proxy
             .for_each_queue_of(&self.engine, node, |queue, channels| {
                 channels
                     .iter()

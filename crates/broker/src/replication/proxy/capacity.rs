@@ -6,6 +6,7 @@ use std::sync::Arc;
 use broker_core::metadata::QueueId;
 use cluster::NodeId;
 
+use super::Proxy;
 use crate::queue::Queue;
 use crate::queue::admission::LeaderState;
 use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
@@ -13,21 +14,32 @@ use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Leader;
 
-impl Replication {
+impl Proxy {
     /// Returns the other node that distributes the queue's free capacity, if it is reachable.
-    pub(crate) fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {
-        let Leader::Remote(leader) = self.queue_leader(queue) else {
+    pub(in crate::replication) fn capacity_leader(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+    ) -> Option<NodeId> {
+        let Leader::Remote(leader) = replication.queue_leader(queue) else {
             return None;
         };
-        self.links.is_up(leader).then_some(leader)
+        replication.links.is_up(leader).then_some(leader)
     }
 
-    pub(crate) fn send_reports(&self, queue: QueueId, leader: NodeId, reports: Vec<ParkedReport>) {
-        self.send_unreliably(leader, &Wire::Blocked { queue, reports });
+    pub(in crate::replication) fn send_reports(
+        &self,
+        replication: &Replication,
+        queue: QueueId,
+        leader: NodeId,
+        reports: Vec<ParkedReport>,
+    ) {
+        replication.send_unreliably(leader, &Wire::Blocked { queue, reports });
     }
 
     fn send_grants(
         &self,
+        replication: &Replication,
         queue: QueueId,
         to: u64,
         grants: Vec<CapacityGrant>,
@@ -38,21 +50,27 @@ impl Replication {
             grants,
             leader,
         };
-        self.send_unreliably(NodeId(to), &message);
+        replication.send_unreliably(NodeId(to), &message);
     }
 
     /// Sends grants, each paired with the id of its node, in one message per node.
-    pub(crate) fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>) {
+    pub(in crate::replication) fn distribute_grants(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        grants: Vec<(u64, CapacityGrant)>,
+    ) {
         let mut by_node: BTreeMap<u64, Vec<CapacityGrant>> = BTreeMap::new();
         for (node, grant) in grants {
             by_node.entry(node).or_default().push(grant);
         }
         for (node, grants) in by_node {
             self.send_grants(
+                replication,
                 queue.id,
                 node,
                 grants,
-                queue.admission.leader_state(self.context()),
+                queue.admission.leader_state(replication.context()),
             );
         }
     }
@@ -61,6 +79,7 @@ impl Replication {
     /// leads.
     pub(in crate::replication) fn on_blocked_channels(
         &self,
+        replication: &Replication,
         queue: &Arc<Queue>,
         from: u64,
         reports: Vec<ParkedReport>,
@@ -68,24 +87,25 @@ impl Replication {
         if let Some((grants, leader)) =
             queue
                 .admission
-                .on_reports(self.context(), queue.id, from, reports)
+                .on_reports(replication.context(), queue.id, from, reports)
         {
-            self.send_grants(queue.id, from, grants, leader);
+            self.send_grants(replication, queue.id, from, grants, leader);
         }
-        self.engine.release_parked(queue);
+        replication.engine.release_parked(queue);
     }
 
     /// Handles the capacity that a queue's leader has granted to channels of this node.
     pub(in crate::replication) fn on_grants(
         &self,
+        replication: &Replication,
         queue: &Arc<Queue>,
         grants: &[CapacityGrant],
         leader: LeaderState,
     ) {
         queue.admission.on_grants(grants, leader);
-        self.engine.release_parked(queue);
+        replication.engine.release_parked(queue);
         queue
             .admission
-            .unblock_idle(self.context(), queue.id, leader);
+            .unblock_idle(replication.context(), queue.id, leader);
     }
 }

@@ -19,6 +19,7 @@ use broker_core::queue::{
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
+use super::Proxy;
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
@@ -170,7 +171,7 @@ impl Attachments {
     }
 }
 
-impl Replication {
+impl Proxy {
     /// Adds a consumer to a queue, whichever node leads it.
     ///
     /// If the queue limits its consumers, this waits for the resync of a new leader, so that the
@@ -178,6 +179,7 @@ impl Replication {
     /// because the resync in turn waits for all attachments.
     pub(crate) async fn attach(
         &self,
+        replication: &Replication,
         queue: &Arc<Queue>,
         channel: &Arc<ChannelState>,
         consumer: Consumer,
@@ -186,7 +188,7 @@ impl Replication {
         let end = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
         loop {
             let attached = self
-                .try_attach(queue, channel, consumer.clone(), deferred)
+                .try_attach(replication, queue, channel, consumer.clone(), deferred)
                 .await;
             let must_wait = matches!(
                 attached,
@@ -201,6 +203,7 @@ impl Replication {
 
     async fn try_attach(
         &self,
+        replication: &Replication,
         queue: &Arc<Queue>,
         channel: &Arc<ChannelState>,
         consumer: Consumer,
@@ -221,16 +224,23 @@ impl Replication {
         };
         // Register the attachment before its first delivery can arrive.
         self.attachments.insert(id, attachment);
-        let attached = if self.context().is_remote(queue) {
-            self.attach_remote(queue, channel, &consumer, Vec::new(), AttachKind::New)
-                .await
+        let attached = if replication.context().is_remote(queue) {
+            self.attach_remote(
+                replication,
+                queue,
+                channel,
+                &consumer,
+                Vec::new(),
+                AttachKind::New,
+            )
+            .await
         } else {
             Ok(None)
         };
         let attached = match attached {
             Ok(None) => queue
-                .add_consumer(self.context(), channel, consumer, deferred)
-                .map(|()| self.me())
+                .add_consumer(replication.context(), channel, consumer, deferred)
+                .map(|()| replication.me())
                 .map_err(CallError::Queue),
             Ok(Some(at)) => Ok(at),
             Err(error) => Err(error),
@@ -245,7 +255,7 @@ impl Replication {
             Err(error) => {
                 self.attachments.remove(id);
                 if let CallError::Refused(_) = error {
-                    self.cancel_unanswered_attach(queue, id);
+                    self.cancel_unanswered_attach(replication, queue, id);
                 }
                 Err(error)
             }
@@ -256,6 +266,7 @@ impl Replication {
     /// attaching, if this node leads the queue.
     async fn attach_remote(
         &self,
+        replication: &Replication,
         queue: &Queue,
         channel: &ChannelState,
         consumer: &Consumer,
@@ -272,60 +283,90 @@ impl Replication {
             AttachKind::New => Call::AttachNew(attach, consumer.tag.to_string()),
             AttachKind::Existing => Call::AttachWithTag(attach, consumer.tag.to_string()),
         };
-        let reply = self.call_leader(queue, call).await?;
+        let reply = replication.call_leader(queue, call).await?;
         let leader = reply.map(|(node, _)| node);
         if let Some(leader) = leader {
-            self.send_channel_client(leader, channel);
+            self.send_channel_client(replication, leader, channel);
         }
         Ok(leader)
     }
 
-    pub(crate) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
-        self.flush_receipts();
+    pub(in crate::replication) fn remove_attachment(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        consumer: ConsumerId,
+    ) {
+        self.flush_receipts(replication);
         match self.attachments.remove(consumer).map(|own| own.attached_to) {
-            Some(Some(at)) if at != self.me() => self.send_cancel(at, queue, consumer),
-            Some(None) => self.cancel_unanswered_attach(queue, consumer),
+            Some(Some(at)) if at != replication.me() => {
+                self.send_cancel(replication, at, queue, consumer)
+            }
+            Some(None) => self.cancel_unanswered_attach(replication, queue, consumer),
             Some(Some(_)) | None => {}
         }
     }
 
     /// Removes a consumer from the queue's leader, which may have served an attach that got no answer.
-    fn cancel_unanswered_attach(&self, queue: &Queue, consumer: ConsumerId) {
-        if let Leader::Remote(leader) = self.queue_leader(queue) {
-            self.send_cancel(leader, queue, consumer);
+    fn cancel_unanswered_attach(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        consumer: ConsumerId,
+    ) {
+        if let Leader::Remote(leader) = replication.queue_leader(queue) {
+            self.send_cancel(replication, leader, queue, consumer);
         }
     }
 
     /// Pauses a consumer that is about to be cancelled, and waits for a round trip to its leader.
     /// Deliveries that the leader has already sent have left the queue and must arrive before the
     /// cancel.
-    pub(crate) async fn drain_deliveries(&self, queue: &Queue, consumer: ConsumerId) {
+    pub(crate) async fn drain_deliveries(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        consumer: ConsumerId,
+    ) {
         let mut sender = None;
-        self.update_attachment(consumer, |_, remote_node| sender = remote_node);
+        self.update_attachment(replication, consumer, |_, remote_node| sender = remote_node);
         if let Some(at) = sender {
-            self.pause_remote(queue, consumer, Pause::CHANNEL_FLOW);
-            self.round_trip(at, queue).await;
+            self.pause_remote(replication, queue, consumer, Pause::CHANNEL_FLOW);
+            replication.round_trip(at, queue).await;
         }
     }
 
-    fn send_cancel(&self, at: NodeId, queue: &Queue, consumer: ConsumerId) {
+    fn send_cancel(
+        &self,
+        replication: &Replication,
+        at: NodeId,
+        queue: &Queue,
+        consumer: ConsumerId,
+    ) {
         let (queue, consumer) = (queue.id, consumer.0);
-        self.send_to(at, &Wire::Cancel { queue, consumer });
+        replication.send_to(at, &Wire::Cancel { queue, consumer });
     }
 
-    pub(crate) fn pause_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.update_attachment(consumer, |attachment, remote_node| {
+    pub(in crate::replication) fn pause_remote(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        consumer: ConsumerId,
+        why: Pause,
+    ) {
+        self.update_attachment(replication, consumer, |attachment, remote_node| {
             attachment.paused |= why;
             if let Some(at) = remote_node {
-                self.send_pause(at, (queue.id, consumer), why);
+                self.send_pause(replication, at, (queue.id, consumer), why);
             }
         });
     }
 
     /// Pauses a connection's consumers on queues that other nodes lead, because its outbox is full.
     /// Returns those that were not yet paused for that reason.
-    pub(crate) fn pause_remote_consumers(
+    pub(in crate::replication) fn pause_remote_consumers(
         &self,
+        replication: &Replication,
         connection: ConnectionId,
     ) -> Vec<(Arc<Queue>, ConsumerId)> {
         let attachments = &self.attachments;
@@ -335,25 +376,37 @@ impl Replication {
             .filter(|own| !own.paused.contains(Pause::WINDOW))
             .map(|own| (own.queue.clone(), *own.key()))
             .collect();
-        paused.retain(|(queue, _)| self.context().is_remote(queue));
+        paused.retain(|(queue, _)| replication.context().is_remote(queue));
         for (queue, consumer) in &paused {
-            self.pause_remote(queue, *consumer, Pause::WINDOW);
+            self.pause_remote(replication, queue, *consumer, Pause::WINDOW);
         }
         paused
     }
 
-    pub(crate) fn resume_remote(&self, queue: &Queue, consumer: ConsumerId, why: Pause) {
-        self.update_attachment(consumer, |attachment, remote_node| {
+    pub(in crate::replication) fn resume_remote(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        consumer: ConsumerId,
+        why: Pause,
+    ) {
+        self.update_attachment(replication, consumer, |attachment, remote_node| {
             attachment.paused = attachment.paused.without(why);
             if let Some(at) = remote_node {
-                self.send_resume(at, (queue.id, consumer), why);
+                self.send_resume(replication, at, (queue.id, consumer), why);
             }
         });
     }
 
-    fn send_pause(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
+    fn send_pause(
+        &self,
+        replication: &Replication,
+        at: NodeId,
+        (queue, consumer): (QueueId, ConsumerId),
+        why: Pause,
+    ) {
         let (consumer, why) = (consumer.0, why.bits());
-        self.send_to(
+        replication.send_to(
             at,
             &Wire::Pause {
                 queue,
@@ -363,9 +416,15 @@ impl Replication {
         );
     }
 
-    fn send_resume(&self, at: NodeId, (queue, consumer): (QueueId, ConsumerId), why: Pause) {
+    fn send_resume(
+        &self,
+        replication: &Replication,
+        at: NodeId,
+        (queue, consumer): (QueueId, ConsumerId),
+        why: Pause,
+    ) {
         let (consumer, why) = (consumer.0, why.bits());
-        self.send_to(
+        replication.send_to(
             at,
             &Wire::Resume {
                 queue,
@@ -380,19 +439,26 @@ impl Replication {
     /// each other.
     fn update_attachment(
         &self,
+        replication: &Replication,
         consumer: ConsumerId,
         change: impl FnOnce(&mut Attachment, Option<NodeId>),
     ) {
         if let Some(mut attachment) = self.attachments.get_mut(&consumer) {
-            let remote_node = attachment.attached_to.filter(|at| *at != self.me());
+            let remote_node = attachment.attached_to.filter(|at| *at != replication.me());
             change(&mut attachment, remote_node);
         }
     }
 
     /// Records that a consumer on a locally led queue was paused or resumed, so that the state
     /// survives a leader change.
-    pub(crate) fn record_pause(&self, consumer: ConsumerId, why: Pause, paused: bool) {
-        self.update_attachment(consumer, |attachment, _| {
+    pub(in crate::replication) fn record_pause(
+        &self,
+        replication: &Replication,
+        consumer: ConsumerId,
+        why: Pause,
+        paused: bool,
+    ) {
+        self.update_attachment(replication, consumer, |attachment, _| {
             if paused {
                 attachment.paused |= why
             } else {
@@ -401,14 +467,20 @@ impl Replication {
         });
     }
 
-    pub(crate) fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause) {
-        let leaders = match self.queue_leader(queue) {
+    pub(in crate::replication) fn detach_remote(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        channel: ChannelId,
+        cause: ReturnCause,
+    ) {
+        let leaders = match replication.queue_leader(queue) {
             Leader::Remote(node) => vec![node],
             // There may be a leader that this node does not know of, so notify all nodes.
-            Leader::Unknown | Leader::Local => self.other_nodes(),
+            Leader::Unknown | Leader::Local => replication.other_nodes(),
         };
         for node in leaders {
-            self.send_to(
+            replication.send_to(
                 node,
                 &Wire::Detach {
                     queue: queue.id,
@@ -421,9 +493,15 @@ impl Replication {
 
     /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
     /// the leader, so that those messages are not requeued with the channel's other deliveries.
-    pub(crate) fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
-        self.flush_receipts();
-        self.context()
+    pub(in crate::replication) fn forget_channel(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        channel: ChannelId,
+    ) {
+        self.flush_receipts(replication);
+        replication
+            .context()
             .redeliveries
             .forget_channel(queue.id, channel);
         let mut is_attaching = false;
@@ -438,18 +516,23 @@ impl Replication {
         // An attach in progress gives the messages to the channel again, so its close requeues them.
         if !is_attaching {
             for settle in &unsent {
-                self.buffer_if_requeue(queue, settle, None);
+                self.buffer_if_requeue(replication, queue, settle, None);
             }
         }
         if let Some(group) = queue.driver.group()
-            && let Some(leader) = self.group_leader(group)
+            && let Some(leader) = replication.group_leader(group)
         {
-            self.replay_settlements(group, leader);
+            replication.replay_settlements(group, leader);
         }
     }
 
     /// Handles a delivery from another node for a consumer of this node.
-    pub(in crate::replication) fn on_remote_delivery(&self, from: NodeId, delivery: Delivery<'_>) {
+    pub(in crate::replication) fn on_remote_delivery(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        delivery: Delivery<'_>,
+    ) {
         let (consumer, entry) = (ConsumerId(delivery.consumer), EntryId(delivery.entry));
         let (redelivered, message) = (delivery.redelivered, delivery.message);
         let Some((channel, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
@@ -462,7 +545,7 @@ impl Replication {
         }) else {
             return;
         };
-        let is_settled = no_ack && !self.uses_receipts(from);
+        let is_settled = no_ack && !self.uses_receipts(replication, from);
         let mut deliveries = channel.deliveries.lock();
         // Check under the deliveries lock, which a reattach also takes to collect the consumer's
         // unacknowledged deliveries.
@@ -474,7 +557,7 @@ impl Replication {
         if !counts || !deliveries.open {
             return;
         }
-        deliveries.record_queue(queue.id, |id| self.context().has_queue(id));
+        deliveries.record_queue(queue.id, |id| replication.context().has_queue(id));
         let mut traffic = QueueTraffic::default();
         traffic.delivered(no_ack, redelivered);
         deliveries.stats.add(queue.id, traffic);
@@ -485,7 +568,7 @@ impl Replication {
         };
         deliveries.update_quotas();
         if redelivered && !no_ack {
-            self.context().redeliveries.record_remote(
+            replication.context().redeliveries.record_remote(
                 &queue,
                 channel.id,
                 entry,
@@ -499,7 +582,7 @@ impl Replication {
             message,
         };
         if is_settled {
-            self.record_no_ack_deliveries(&queue, &[entry], Some(from));
+            replication.record_no_ack_deliveries(&queue, &[entry], Some(from));
         } else if no_ack {
             self.receipts.add(&queue, channel.id, entry);
         }
@@ -507,41 +590,48 @@ impl Replication {
         let waiting = outbox.push(channel.number, &[deliver]);
         drop(deliveries);
         channel.connection.after_push(waiting);
-        if self.context().firehose.is_tracing(&queue.vhost) {
+        if replication.context().firehose.is_tracing(&queue.vhost) {
             let name = queue.name.as_str();
             let copy = TraceCopy::delivered(
-                &self.context().firehose,
+                &replication.context().firehose,
                 &channel,
                 &message,
                 name,
                 redelivered,
             );
-            firehose::publish(&self.engine, &queue.vhost, copy);
+            firehose::publish(&replication.engine, &queue.vhost, copy);
         }
         if !no_ack {
-            self.engine
+            replication
+                .engine
                 .check_quota_after_remote_delivery(&queue, &channel, consumer);
         }
         if waiting > OUTBOX_HIGH_WATER && !is_paused {
-            self.pause_for_full_outbox(&channel.connection, (queue, consumer), waiting);
+            self.pause_for_full_outbox(
+                replication,
+                &channel.connection,
+                (queue, consumer),
+                waiting,
+            );
         }
     }
 
     /// Pauses remote consumers after a delivery from another node has filled the outbox to `bytes`.
     pub(super) fn pause_for_full_outbox(
         &self,
+        replication: &Replication,
         session: &ConnectionState,
         (queue, consumer): (Arc<Queue>, ConsumerId),
         bytes: usize,
     ) {
-        self.pause_remote(&queue, consumer, Pause::WINDOW);
+        self.pause_remote(replication, &queue, consumer, Pause::WINDOW);
         session.wait_for_outbox(queue.id, consumer);
         if bytes > PAUSE_ALL_BYTES {
-            for (queue, consumer) in self.pause_remote_consumers(session.id) {
+            for (queue, consumer) in self.pause_remote_consumers(replication, session.id) {
                 session.wait_for_outbox(queue.id, consumer);
             }
         }
         // The outbox may have drained in the meantime.
-        self.engine.resume_waiting(session);
+        replication.engine.resume_waiting(session);
     }
 }

@@ -9,6 +9,7 @@ use broker_core::queue::QueueCounts;
 use cluster::NodeId;
 use futures::future::join_all;
 
+use super::Proxy;
 use crate::base::limits::PEER_QUERY_MS_MAX;
 use crate::queue::QueueDriver;
 use crate::replication::Replication;
@@ -30,16 +31,17 @@ fn sent_fields(counts: &mut QueueCounts) -> [&mut u64; 9] {
     ]
 }
 
-impl Replication {
+impl Proxy {
     /// See [`Broker::current_queue_counts`](crate::Broker::current_queue_counts).
     pub(crate) async fn current_counts(
         &self,
+        replication: &Replication,
         queues: &[QueueId],
     ) -> BTreeMap<QueueId, QueueCounts> {
         let mut totals: BTreeMap<QueueId, QueueCounts> = BTreeMap::new();
         let mut by_node: BTreeMap<NodeId, Vec<QueueId>> = BTreeMap::new();
         for &queue in queues {
-            for node in self.counting_nodes(queue) {
+            for node in self.counting_nodes(replication, queue) {
                 totals.entry(queue).or_default();
                 by_node.entry(node).or_default().push(queue);
             }
@@ -48,7 +50,7 @@ impl Replication {
         for (node, queues) in &by_node {
             for part in queues.chunks(QUEUES_PER_CALL_MAX) {
                 parts.push(part);
-                calls.push(self.call_current_counts(*node, part));
+                calls.push(self.call_current_counts(replication, *node, part));
             }
         }
         let responses = join_all(calls).await;
@@ -71,40 +73,51 @@ impl Replication {
     }
 
     /// Returns the nodes whose counts add up to those of a queue.
-    fn counting_nodes(&self, queue: QueueId) -> Vec<NodeId> {
-        let Some(queue) = self.context().queue(queue) else {
+    fn counting_nodes(&self, replication: &Replication, queue: QueueId) -> Vec<NodeId> {
+        let Some(queue) = replication.context().queue(queue) else {
             return Vec::new();
         };
         // A transient delayed exchange keeps each message on the node that it was published to.
         if queue.is_delay_store() && matches!(queue.driver, QueueDriver::Transient) {
-            return self.nodes.ids();
+            return replication.nodes.ids();
         }
-        match self.queue_leader(&queue) {
-            Leader::Local => vec![self.me()],
+        match replication.queue_leader(&queue) {
+            Leader::Local => vec![replication.me()],
             Leader::Remote(node) => vec![node],
             Leader::Unknown => Vec::new(),
         }
     }
 
-    async fn call_current_counts(&self, node: NodeId, queues: &[QueueId]) -> Option<CallResponse> {
-        if node == self.me() {
-            return Some(self.serve_current_counts(queues));
+    async fn call_current_counts(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+        queues: &[QueueId],
+    ) -> Option<CallResponse> {
+        if node == replication.me() {
+            return Some(self.serve_current_counts(replication, queues));
         }
         // Release 0.3.0 does not know the call.
-        if !self.has_epochs() {
+        if !replication.has_epochs() {
             return None;
         }
         let call = Call::CurrentCounts(queues.to_vec());
         let time_limit = Duration::from_millis(PEER_QUERY_MS_MAX);
-        self.call_with_timeout(node, QueueId(0), call, time_limit)
+        replication
+            .call_with_timeout(node, QueueId(0), call, time_limit)
             .await
     }
 
-    pub(super) fn serve_current_counts(&self, queues: &[QueueId]) -> CallResponse {
+    pub(super) fn serve_current_counts(
+        &self,
+        replication: &Replication,
+        queues: &[QueueId],
+    ) -> CallResponse {
         let rows = queues.iter().map(|id| {
-            let queue = self.led_queue(*id)?;
+            let queue = self.led_queue(replication, *id)?;
             // A leader without its lease may have been replaced.
-            if self.context().is_fenced(queue.driver) || self.context().is_starting() {
+            if replication.context().is_fenced(queue.driver) || replication.context().is_starting()
+            {
                 return None;
             }
             let mut counts = match queue.as_stream() {

@@ -18,6 +18,7 @@ use broker_core::queue::{ChannelId, ConsumerId, Pause};
 use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 
+use super::Proxy;
 use crate::client::delivery_memory::{MemoryWait, Reservation};
 use crate::client::outbox::OUTBOX_HIGH_WATER;
 use crate::replication::Replication;
@@ -44,9 +45,10 @@ pub(in crate::replication) struct DeliveryCredit {
 }
 
 // --- On the leader. ---
-impl Replication {
+impl Proxy {
     pub(in crate::replication) fn with_window<R>(
         &self,
+        replication: &Replication,
         node: NodeId,
         change: impl FnOnce(&mut DeliveryWindow) -> R,
     ) -> R {
@@ -55,7 +57,8 @@ impl Replication {
         let (was_closed, result) = (window.is_closed(), change(window));
         if window.is_closed() != was_closed {
             let is_any_closed = windows.values().any(DeliveryWindow::is_closed);
-            self.context()
+            replication
+                .context()
                 .flow
                 .has_closed_windows
                 .store(is_any_closed, Ordering::Relaxed);
@@ -64,27 +67,28 @@ impl Replication {
     }
 
     /// Counts deliveries that have been sent. The window of a node of release 0.3.0 never closes.
-    pub(super) fn record_delivered(&self, to: NodeId, bytes: u64) {
-        match self.with_window(to, |window| window.record_sent(bytes)) {
-            Some(total) if self.links.supports(to, Capability::Sessions) => {
-                self.send_to(to, &Wire::DeliveredBytes(total));
+    pub(super) fn record_delivered(&self, replication: &Replication, to: NodeId, bytes: u64) {
+        match self.with_window(replication, to, |window| window.record_sent(bytes)) {
+            Some(total) if replication.links.supports(to, Capability::Sessions) => {
+                replication.send_to(to, &Wire::DeliveredBytes(total));
             }
-            Some(_) => self.with_window(to, DeliveryWindow::reopen),
+            Some(_) => self.with_window(replication, to, DeliveryWindow::reopen),
             None => {}
         }
     }
 
     pub(in crate::replication) fn take_credit_of(
         &self,
+        replication: &Replication,
         node: NodeId,
         channel: ChannelId,
         wait: &MemoryWait,
     ) -> bool {
         let bytes = wait.bytes + DELIVERY_OVERHEAD_BYTES;
-        let has_credit = self.with_window(node, |window| window.take(channel, bytes))
-            || !self.links.supports(node, Capability::Sessions);
+        let has_credit = self.with_window(replication, node, |window| window.take(channel, bytes))
+            || !replication.links.supports(node, Capability::Sessions);
         if !has_credit {
-            self.send_to(
+            replication.send_to(
                 node,
                 &Wire::CreditRequest(credit_for(wait, bytes.max(GRANT_BYTES_MIN))),
             );
@@ -92,33 +96,38 @@ impl Replication {
         has_credit
     }
 
-    pub(in crate::replication) fn on_credit_grant(&self, from: NodeId, credit: Credit) {
+    pub(in crate::replication) fn on_credit_grant(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        credit: Credit,
+    ) {
         self.delivery_credit
             .grants
             .lock()
             .entry(from)
             .or_default()
             .push_back(credit);
-        self.use_grants();
+        self.use_grants(replication);
     }
 
     /// Dispatches for the grants whose links have space.
-    pub(in crate::replication) fn use_grants(&self) {
-        while let Some((node, credit)) = self.next_grant() {
+    pub(super) fn use_grants(&self, replication: &Replication) {
+        while let Some((node, credit)) = self.next_grant(replication) {
             let consumer = ConsumerId(credit.consumer);
-            if let Some(queue) = self.context().queue(credit.queue)
+            if let Some(queue) = replication.context().queue(credit.queue)
                 && let Some(Some(channel)) =
                     queue.with_state(|state| state.machine.channel_of(consumer))
             {
-                self.with_window(node, |window| {
+                self.with_window(replication, node, |window| {
                     window.begin_grant(channel, credit.bytes.into())
                 });
-                self.engine.with_queue(&queue, |deferred| {
-                    queue.resume(self.context(), consumer, Pause::MEMORY, deferred)
+                replication.engine.with_queue(&queue, |deferred| {
+                    queue.resume(replication.context(), consumer, Pause::MEMORY, deferred)
                 });
-                self.with_window(node, |window| window.end_grant(channel));
+                self.with_window(replication, node, |window| window.end_grant(channel));
             }
-            self.send_to(
+            replication.send_to(
                 node,
                 &Wire::CreditUsed {
                     consumer: consumer.0,
@@ -127,19 +136,24 @@ impl Replication {
         }
     }
 
-    fn next_grant(&self) -> Option<(NodeId, Credit)> {
+    fn next_grant(&self, replication: &Replication) -> Option<(NodeId, Credit)> {
         let mut grants = self.delivery_credit.grants.lock();
         grants.retain(|_, waiting| !waiting.is_empty());
         let (node, waiting) = grants
             .iter_mut()
-            .find(|(node, _)| self.links.waiting_bytes(**node) <= OUTBOX_HIGH_WATER)?;
+            .find(|(node, _)| replication.links.waiting_bytes(**node) <= OUTBOX_HIGH_WATER)?;
         Some((*node, waiting.pop_front()?))
     }
 }
 
 // --- On the consumer's node. ---
-impl Replication {
-    pub(in crate::replication) fn on_delivered_bytes(&self, from: NodeId, total: u64) {
+impl Proxy {
+    pub(in crate::replication) fn on_delivered_bytes(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        total: u64,
+    ) {
         let mut reports = self.delivery_credit.reports.lock();
         // Two queues can send their reports in either order.
         reports
@@ -147,21 +161,26 @@ impl Replication {
             .and_modify(|last| *last = total.max(*last))
             .or_insert(total);
         drop(reports);
-        self.answer_reports();
+        self.answer_reports(replication);
     }
 
-    fn answer_reports(&self) {
-        let budget = &self.context().flow.memory.budget;
+    fn answer_reports(&self, replication: &Replication) {
+        let budget = &replication.context().flow.memory.budget;
         if !budget.is_scarce() {
             let reports = std::mem::take(&mut *self.delivery_credit.reports.lock());
             for (node, total) in reports {
                 let limit = total.saturating_add(delivery_window_bytes(budget.limit()));
-                self.send_to(node, &Wire::DeliveryLimit(limit));
+                replication.send_to(node, &Wire::DeliveryLimit(limit));
             }
         }
     }
 
-    pub(in crate::replication) fn on_credit_request(&self, from: NodeId, credit: Credit) {
+    pub(in crate::replication) fn on_credit_request(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        credit: Credit,
+    ) {
         let consumer = ConsumerId(credit.consumer);
         if let Some(channel) = self
             .attachments
@@ -174,14 +193,20 @@ impl Replication {
                 bytes: credit.bytes.into(),
                 leader: Some(from),
             };
-            self.context()
+            replication
+                .context()
                 .flow
                 .wait_for_memory(&channel.connection, wait);
         }
     }
 
     /// Reserves and grants what was requested. If that fails, it grants nothing, and the leader asks again.
-    pub(in crate::replication) fn grant_credit(&self, leader: NodeId, wait: &MemoryWait) {
+    pub(in crate::replication) fn grant_credit(
+        &self,
+        replication: &Replication,
+        leader: NodeId,
+        wait: &MemoryWait,
+    ) {
         let attachment = self.attachments.get(&wait.consumer);
         let Some((channel, queue)) = attachment.map(|own| (own.channel.clone(), own.queue.clone()))
         else {
@@ -191,7 +216,7 @@ impl Replication {
         let waiting = connection.options.outbox.waiting_bytes();
         let is_full = waiting > OUTBOX_HIGH_WATER;
         if is_full {
-            self.pause_for_full_outbox(connection, (queue, wait.consumer), waiting);
+            self.pause_for_full_outbox(replication, connection, (queue, wait.consumer), waiting);
         }
         let is_reserved = !is_full && connection.reserve_delivery(wait.bytes, &mut reservation);
         let mut reserved = self.delivery_credit.reserved.lock();
@@ -201,12 +226,17 @@ impl Replication {
             .push_back(reservation.pop());
         drop(reserved);
         let credit = credit_for(wait, if is_reserved { wait.bytes } else { 0 });
-        if !self.send_to(leader, &Wire::CreditGrant(credit)) {
-            self.on_credit_used(leader, credit.consumer);
+        if !replication.send_to(leader, &Wire::CreditGrant(credit)) {
+            self.on_credit_used(replication, leader, credit.consumer);
         }
     }
 
-    pub(in crate::replication) fn on_credit_used(&self, from: NodeId, consumer: u64) {
+    pub(in crate::replication) fn on_credit_used(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        consumer: u64,
+    ) {
         let mut reserved = self.delivery_credit.reserved.lock();
         let grants = reserved.entry((from, consumer)).or_default();
         grants.pop_front();
@@ -214,30 +244,30 @@ impl Replication {
             reserved.remove(&(from, consumer));
         }
         drop(reserved);
-        self.answer_reports();
+        self.answer_reports(replication);
     }
 }
 
 // --- On both. ---
-impl Replication {
-    pub(in crate::replication) fn tick_delivery_credit(&self) {
+impl Proxy {
+    pub(super) fn tick_delivery_credit(&self, replication: &Replication) {
         let credit = &self.delivery_credit;
         for window in credit.windows.lock().values_mut() {
             window.retain_channels(|channel| self.remote_channels.contains(channel));
         }
-        self.use_grants();
+        self.use_grants(replication);
         // Other consumers must not wait for a silent leader.
         credit
             .reserved
             .lock()
-            .retain(|(leader, _), _| self.links.is_connected(*leader));
-        self.answer_reports();
+            .retain(|(leader, _), _| replication.links.is_connected(*leader));
+        self.answer_reports(replication);
     }
 
     /// Drops the state of a session that has ended.
-    pub(in crate::replication) fn forget_credit(&self, node: NodeId) {
+    pub(super) fn forget_credit(&self, replication: &Replication, node: NodeId) {
         let credit = &self.delivery_credit;
-        self.with_window(node, DeliveryWindow::reopen);
+        self.with_window(replication, node, DeliveryWindow::reopen);
         credit.grants.lock().remove(&node);
         credit.reports.lock().remove(&node);
         credit

@@ -12,6 +12,7 @@ use cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Proxy;
 use crate::format::batch::{BatchCommand, BatchCommands};
 use crate::replication::Replication;
 
@@ -39,14 +40,19 @@ impl HeldBatches {
     }
 }
 
-impl Replication {
+impl Proxy {
     /// Handles a batch that another node publishes to classic queues on this node.
-    pub(in crate::replication) fn on_remote_publish(&self, from: NodeId, batch: ReceivedBatch) {
-        let is_ready = self.knows_queues_of(&batch.payload);
+    pub(in crate::replication) fn on_remote_publish(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        batch: ReceivedBatch,
+    ) {
+        let is_ready = self.knows_queues_of(replication, &batch.payload);
         let mut held = self.held_batches.0.lock();
         if is_ready && !held.contains_key(&from) {
             drop(held);
-            self.accept_remote_batch(from, &batch);
+            self.accept_remote_batch(replication, from, &batch);
         } else {
             held.entry(from)
                 .or_default()
@@ -55,25 +61,26 @@ impl Replication {
     }
 
     /// Called on each tick.
-    pub(in crate::replication) fn release_held_batches(&self) {
+    pub(super) fn release_held_batches(&self, replication: &Replication) {
         self.held_batches.0.lock().retain(|from, batches| {
             while let Some((arrived_at, batch)) = batches.front()
-                && (arrived_at.elapsed() >= HOLD_TIME_MAX || self.knows_queues_of(&batch.payload))
+                && (arrived_at.elapsed() >= HOLD_TIME_MAX
+                    || self.knows_queues_of(replication, &batch.payload))
             {
-                self.accept_remote_batch(*from, batch);
+                self.accept_remote_batch(replication, *from, batch);
                 batches.pop_front();
             }
             !batches.is_empty()
         });
     }
 
-    fn knows_queues_of(&self, batch: &[u8]) -> bool {
+    fn knows_queues_of(&self, replication: &Replication, batch: &[u8]) -> bool {
         let mut commands = BatchCommands::of(batch).into_iter().flatten().flatten();
-        !self.context().is_starting()
+        !replication.context().is_starting()
             && commands.all(|command| match command {
                 BatchCommand::Publish { targets, .. } => targets
                     .iter()
-                    .all(|id| self.engine.is_known_queue(QueueId(id))),
+                    .all(|id| replication.engine.is_known_queue(QueueId(id))),
                 _ => true,
             })
     }

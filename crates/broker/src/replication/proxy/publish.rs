@@ -19,6 +19,7 @@ use cluster::{
 };
 use parking_lot::{Mutex, RwLock};
 
+use super::Proxy;
 use super::held_batches::ReceivedBatch;
 use crate::base::clock;
 use crate::engine::route::Route;
@@ -84,7 +85,7 @@ impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
                 batch,
             });
         };
-        let published = &this.remote_batches;
+        let published = &this.proxy.remote_batches;
         let number = published.numbers.next_id();
         let Batch {
             payload,
@@ -224,13 +225,18 @@ impl RemoteBatchReceipt {
     }
 }
 
-impl Replication {
+impl Proxy {
     /// Submits a batch from another node, and responds when all its messages have outcomes.
-    pub(super) fn accept_remote_batch(&self, from: NodeId, received: &ReceivedBatch) {
+    pub(super) fn accept_remote_batch(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        received: &ReceivedBatch,
+    ) {
         let (number, batch) = (received.number, &received.payload[..]);
         // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(RemoteBatchReceipt {
-            replication: self.weak_self.clone(),
+            replication: replication.weak_self.clone(),
             from,
             number,
             pending: AtomicU32::new(1),
@@ -239,7 +245,8 @@ impl Replication {
         });
         let mut place = 0;
         let clock_offset_ms = received.clock_offset_ms;
-        if let Err(fault) = self.submit_remote_batch((batch, clock_offset_ms), &receipt, &mut place)
+        if let Err(fault) =
+            self.submit_remote_batch(replication, (batch, clock_offset_ms), &receipt, &mut place)
         {
             tracing::error!(node = from.0, %fault, "rejected an unreadable batch from another node");
             let rest = place..publishes_max(batch) as u32;
@@ -252,6 +259,7 @@ impl Replication {
     /// past each one. Their times are moved onto this node's clock.
     fn submit_remote_batch(
         &self,
+        replication: &Replication,
         (batch, clock_offset_ms): (&[u8], i64),
         receipt: &Arc<RemoteBatchReceipt>,
         place: &mut u32,
@@ -273,21 +281,23 @@ impl Replication {
             let own = std::mem::replace(place, *place + 1);
             if targets.iter().len() == 0 {
                 // It follows the messages before it. A barrier names no requester.
-                inline.flush(&self.engine);
-                let (replies, reply) = (&self.engine.direct_replies, blob.as_new_message());
-                replies.deliver_by_routing_key(&self.engine, &reply);
+                inline.flush(&replication.engine);
+                let (replies, reply) = (&replication.engine.direct_replies, blob.as_new_message());
+                replies.deliver_by_routing_key(&replication.engine, &reply);
                 return Ok(());
             }
             let mut ids = targets.iter().map(QueueId);
             // Reject a message for a queue that may not be declared here yet. It would otherwise be
             // confirmed, like a message for a deleted queue.
-            if self.context().is_starting() || ids.any(|queue| !self.engine.is_known_queue(queue)) {
+            if replication.context().is_starting()
+                || ids.any(|queue| !replication.engine.is_known_queue(queue))
+            {
                 receipt.reject_as_lost(own);
                 return Ok(());
             }
             let queues = targets
                 .iter()
-                .filter_map(|queue| self.context().queue(QueueId(queue)));
+                .filter_map(|queue| replication.context().queue(QueueId(queue)));
             let route = Arc::new(Route::of(queues));
             receipt.add_limited_queues(&route);
             if route.queues().count() < targets.iter().len() {
@@ -295,13 +305,14 @@ impl Replication {
                 for id in targets
                     .iter()
                     .map(QueueId)
-                    .filter(|id| !self.context().has_queue(*id))
+                    .filter(|id| !replication.context().has_queue(*id))
                 {
-                    self.context()
+                    replication
+                        .context()
                         .observe(id, || QueueEvent::ArrivedLate(blob.body));
                 }
                 let mut ids = targets.iter().map(QueueId);
-                if ids.any(|queue| self.engine.tombstones.contains(queue)) {
+                if ids.any(|queue| replication.engine.tombstones.contains(queue)) {
                     receipt.reject_as_lost(own);
                 }
             }
@@ -309,7 +320,7 @@ impl Replication {
                 .pending
                 .fetch_add(route.outcome_count(), Ordering::AcqRel);
             route.send(
-                &self.engine,
+                &replication.engine,
                 &meta.on_clock_ahead_by(clock_offset_ms),
                 &blob.as_new_message(),
                 &mut inline,
@@ -317,31 +328,49 @@ impl Replication {
             );
             Ok(())
         });
-        inline.flush(&self.engine);
+        inline.flush(&replication.engine);
         submitted
     }
 
     /// Handles another node's response to a forwarded batch.
-    pub(in crate::replication) fn on_publish_result(&self, number: u64, refused: &[u32]) {
+    pub(in crate::replication) fn on_publish_result(
+        &self,
+        replication: &Replication,
+        number: u64,
+        refused: &[u32],
+    ) {
         let sent = self.remote_batches.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
         let group = Some(remote_group_id(sent.group.to));
-        self.engine
+        replication
+            .engine
             .drain_backlog(group, message_bytes(&sent.payload));
-        on_remote_batch_completed(&self.engine, &sent.payload);
-        self.report_remote_outcomes(&sent.completions, refused);
+        on_remote_batch_completed(&replication.engine, &sent.payload);
+        replication.report_remote_outcomes(&sent.completions, refused);
         sent.group.on_batch_completed();
     }
 
     /// Gives up the pending batches that were sent to `node`, because no response will arrive.
-    pub(in crate::replication) fn give_up_remote_batches(&self, node: NodeId, has_restarted: bool) {
+    pub(in crate::replication) fn give_up_remote_batches(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+        has_restarted: bool,
+    ) {
         let mut waiting = self.remote_batches.waiting.lock();
         let lost = Vec::from_iter(waiting.extract_if(.., |_, sent| sent.group.to == node));
         drop(waiting);
         for (_, sent) in lost {
-            self.engine
+            replication
+                .engine
                 .drain_backlog(Some(remote_group_id(node)), message_bytes(&sent.payload));
-            self.give_up_batch(node, has_restarted, &sent.payload, &sent.completions);
+            self.give_up_batch(
+                replication,
+                node,
+                has_restarted,
+                &sent.payload,
+                &sent.completions,
+            );
             sent.group.on_batch_completed();
         }
     }
@@ -351,16 +380,18 @@ impl Replication {
     /// If the node is gone, so are its transient queues and its requesters. A message for them is no loss.
     pub(in crate::replication) fn give_up_batch(
         &self,
+        replication: &Replication,
         node: NodeId,
         has_restarted: bool,
         payload: &[u8],
         completions: &[Completion],
     ) {
-        on_remote_batch_completed(&self.engine, payload);
+        on_remote_batch_completed(&replication.engine, payload);
         // Without a lease, this node may be the one that is cut off.
-        let has_stopped = self.is_refusing(node) && self.metadata_lease.is_up_to_date();
-        let is_gone =
-            self.has_epochs() && (has_restarted || has_stopped || self.epoch_of(node).has_ended);
+        let has_stopped =
+            replication.is_refusing(node) && replication.metadata_lease.is_up_to_date();
+        let is_gone = replication.has_epochs()
+            && (has_restarted || has_stopped || replication.epoch_of(node).has_ended);
         let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
         let publishes = commands.filter_map(|command| match command {
             BatchCommand::Publish { targets, .. } => Some(targets),
@@ -374,12 +405,20 @@ impl Replication {
             let mut is_lost = !is_gone;
             for queue in targets
                 .iter()
-                .filter_map(|id| self.context().queue(QueueId(id)))
+                .filter_map(|id| replication.context().queue(QueueId(id)))
             {
                 is_lost |= queue.is_durable;
                 if is_plain {
-                    queue.count_outside_balance(self.context(), RemovalReason::QueueUnreachable, 1);
-                    queue.add_count_to_history(self.context(), RemovalReason::QueueUnreachable, 1);
+                    queue.count_outside_balance(
+                        replication.context(),
+                        RemovalReason::QueueUnreachable,
+                        1,
+                    );
+                    queue.add_count_to_history(
+                        replication.context(),
+                        RemovalReason::QueueUnreachable,
+                        1,
+                    );
                 }
             }
             if is_lost {
@@ -388,6 +427,6 @@ impl Replication {
                 answer.push(position);
             }
         }
-        self.report_remote_outcomes(completions, &answer);
+        replication.report_remote_outcomes(completions, &answer);
     }
 }

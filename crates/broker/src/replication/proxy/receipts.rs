@@ -10,6 +10,7 @@ use broker_core::queue::{ChannelId, EntryId, Settlement};
 use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 
+use super::Proxy;
 use crate::queue::Queue;
 use crate::replication::Replication;
 
@@ -38,27 +39,37 @@ impl Receipts {
     }
 }
 
-impl Replication {
+impl Proxy {
     /// Returns whether deliveries without acks between this node and the other have receipts.
-    pub(crate) fn uses_receipts(&self, node: NodeId) -> bool {
-        self.links.supports(node, Capability::Sessions)
+    pub(in crate::replication) fn uses_receipts(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+    ) -> bool {
+        replication.links.supports(node, Capability::Sessions)
     }
 
     /// Sends the pending receipts. Call it before a consumer or a channel is detached or attached again.
     #[inline]
-    pub(in crate::replication) fn flush_receipts(&self) {
+    pub(in crate::replication) fn flush_receipts(&self, replication: &Replication) {
         if self.receipts.has_pending.load(Ordering::Acquire) {
             let mut pending = self.receipts.pending.lock();
             for (queue, channel, entries) in pending.drain(..) {
-                self.send_receipt(&queue, channel, &entries);
+                self.send_receipt(replication, &queue, channel, &entries);
             }
             self.receipts.has_pending.store(false, Ordering::Release);
         }
     }
 
-    pub(super) fn send_receipt(&self, queue: &Queue, channel: ChannelId, entries: &[EntryId]) {
-        let ticket = self.buffer_settlement(queue, entries, Settlement::AutoAck);
-        let is_sent = self.settle_remote(queue, channel, entries, Settlement::AutoAck);
-        self.mark_settlement_sent(ticket.filter(|_| is_sent));
+    pub(super) fn send_receipt(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        channel: ChannelId,
+        entries: &[EntryId],
+    ) {
+        let ticket = replication.buffer_settlement(queue, entries, Settlement::AutoAck);
+        let is_sent = self.settle_remote(replication, queue, channel, entries, Settlement::AutoAck);
+        replication.mark_settlement_sent(ticket.filter(|_| is_sent));
     }
 }

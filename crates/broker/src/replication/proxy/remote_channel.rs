@@ -18,6 +18,7 @@ use dashmap::DashMap;
 use rand::seq::SliceRandom;
 use smallvec::SmallVec;
 
+use super::Proxy;
 use crate::base::clock;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, REMOTE_MECHANISM, SessionOptions};
@@ -109,7 +110,9 @@ impl RemoteOutbox {
             rest = after;
         }
         if delivered_bytes > 0 {
-            replication.record_delivered(self.to, delivered_bytes);
+            replication
+                .proxy
+                .record_delivered(replication, self.to, delivered_bytes);
         }
     }
 
@@ -179,7 +182,7 @@ impl RemoteChannels {
     }
 
     /// Calls `visit` with each queue that has channels of the node, and with those channels.
-    pub(in crate::replication) fn for_each_queue_of(
+    pub(super) fn for_each_queue_of(
         &self,
         engine: &Engine,
         node: NodeId,
@@ -251,12 +254,7 @@ impl RemoteChannels {
     }
 
     /// Handles `Wire::ChannelClient`. Does nothing if the channel has been detached since.
-    pub(in crate::replication) fn on_channel_client(
-        &self,
-        channel: ChannelId,
-        number: u16,
-        name: String,
-    ) {
+    pub(super) fn on_channel_client(&self, channel: ChannelId, number: u16, name: String) {
         if let Some(known) = self.channels.get(&channel) {
             known
                 .1
@@ -292,32 +290,64 @@ pub(in crate::replication) fn resume_remote_channel_consumer(
     }
 }
 
-impl Replication {
+impl Proxy {
+    /// See [`RemoteChannels::on_channel_client`].
+    pub(in crate::replication) fn on_channel_client(
+        &self,
+        channel: ChannelId,
+        number: u16,
+        name: String,
+    ) {
+        self.remote_channels
+            .on_channel_client(channel, number, name);
+    }
+
+    /// See [`RemoteChannels::for_each_queue_of`].
+    pub(in crate::replication) fn for_each_queue_of(
+        &self,
+        engine: &Engine,
+        node: NodeId,
+        visit: impl FnMut(&Arc<Queue>, &[ChannelId]),
+    ) {
+        self.remote_channels.for_each_queue_of(engine, node, visit);
+    }
+
     pub(in crate::replication) fn remote_channel(
         &self,
+        replication: &Replication,
         from: NodeId,
         channel_state: ChannelId,
         channel: u16,
     ) -> Arc<ChannelState> {
         self.remote_channels
-            .get_or_create(self, from, channel_state, channel)
+            .get_or_create(replication, from, channel_state, channel)
     }
 
     /// Tells a queue's leader whose channel this is. Call it after the request that makes the
     /// leader create its remote channel.
-    pub(in crate::replication) fn send_channel_client(&self, to: NodeId, channel: &ChannelState) {
+    pub(in crate::replication) fn send_channel_client(
+        &self,
+        replication: &Replication,
+        to: NodeId,
+        channel: &ChannelState,
+    ) {
         let message = Wire::ChannelClient {
             channel_id: channel.id,
             channel_number: channel.number,
             client_name: channel.connection.client_name(),
         };
-        self.send_to(to, &message);
+        replication.send_to(to, &message);
     }
 
     /// Notifies a remote channel's node that deliveries have timed out, so that it withdraws them
     /// or closes the channel. Does nothing for a local channel. Call before the messages are
     /// delivered again.
-    pub(crate) fn notify_timed_out(&self, queue: QueueId, late: &TimedOut) {
+    pub(in crate::replication) fn notify_timed_out(
+        &self,
+        replication: &Replication,
+        queue: QueueId,
+        late: &TimedOut,
+    ) {
         let Some(at) = self
             .remote_channels
             .channels
@@ -339,7 +369,7 @@ impl Replication {
                 entries: late.entries.iter().map(|entry| entry.0).collect(),
             }
         };
-        self.send_to(at, &message);
+        replication.send_to(at, &message);
     }
 }
 

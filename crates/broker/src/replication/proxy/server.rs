@@ -9,6 +9,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
 
+use super::Proxy;
 use crate::format::batch::Blob;
 use crate::queue::deliver::delivery_properties;
 use crate::queue::get::Fetched;
@@ -20,54 +21,63 @@ use crate::replication::protocol::{
 use crate::replication::rpc::{GetRequest, Leader};
 use crate::replication::{Replication, salvage};
 
-impl Replication {
+impl Proxy {
     /// Returns the queue if this node leads it and is not shutting down.
-    pub(in crate::replication) fn led_queue(&self, queue: QueueId) -> Option<Arc<Queue>> {
-        let queue = self.context().queue(queue)?;
-        let is_ending = self.is_shutting_down.load(Ordering::Acquire);
-        (self.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
+    pub(in crate::replication) fn led_queue(
+        &self,
+        replication: &Replication,
+        queue: QueueId,
+    ) -> Option<Arc<Queue>> {
+        let queue = replication.context().queue(queue)?;
+        let is_ending = replication.is_shutting_down.load(Ordering::Acquire);
+        (replication.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
     }
 
     pub(in crate::replication) fn on_call(
         &self,
+        replication: &Replication,
         from: NodeId,
         number: u64,
         queue: QueueId,
         call: Call,
     ) {
         match call {
-            Call::Query(question) => self.on_query(from, number, question),
-            Call::CountConnections(request) => self.on_count_connections(from, number, request),
-            Call::Backup { id, step } => self.on_backup_step(from, number, id, step),
-            Call::Stream(call) => self.on_stream_call(from, number, queue, call),
-            Call::ReadCopies(ids) => self.on_read_copies(from, number, queue, ids),
-            Call::Salvage(call) if let Some(this) = self.weak_self.upgrade() => {
-                salvage::serve(this, &self.links, (from, number), queue, call);
+            Call::Query(question) => replication.on_query(from, number, question),
+            Call::CountConnections(request) => {
+                replication.on_count_connections(from, number, request)
             }
-            Call::Replica(group, call) => self.on_replica_call(from, number, group, call),
-            Call::Purge | Call::LoggedPurge { .. } if let Some(queue) = self.led_queue(queue) => {
-                self.spawn_purge(from, number, queue, call)
+            Call::Backup { id, step } => replication.on_backup_step(from, number, id, step),
+            Call::Stream(call) => self.on_stream_call(replication, from, number, queue, call),
+            Call::ReadCopies(ids) => replication.on_read_copies(from, number, queue, ids),
+            Call::Salvage(call) if let Some(this) = replication.weak_self.upgrade() => {
+                salvage::serve(this, &replication.links, (from, number), queue, call);
+            }
+            Call::Replica(group, call) => replication.on_replica_call(from, number, group, call),
+            Call::Purge | Call::LoggedPurge { .. }
+                if let Some(queue) = self.led_queue(replication, queue) =>
+            {
+                self.spawn_purge(replication, from, number, queue, call)
             }
             Call::PrepareDelete { .. }
-                if let Some(queue) = self.led_queue(queue)
-                    && queue.has_unpublished_dead_letters(self.context())
-                    && let Some(this) = self.weak_self.upgrade() =>
+                if let Some(queue) = self.led_queue(replication, queue)
+                    && queue.has_unpublished_dead_letters(replication.context())
+                    && let Some(this) = replication.weak_self.upgrade() =>
             {
                 tokio::spawn(async move {
                     queue.wait_for_dead_letters(this.context()).await;
-                    let response = this.serve_call(from, queue.id, call);
+                    let response = this.proxy.serve_call(&this, from, queue.id, call);
                     this.send_to(from, &Wire::Response { number, response });
                 });
             }
             call => {
                 let get = GetRequest::of(queue, &call);
-                let response = self.serve_call(from, queue, call);
+                let response = self.serve_call(replication, from, queue, call);
                 let requeue = get.and_then(|get| get.requeue(&response));
                 // A call of release 0.3.0 can arrive while the link in the other direction is down.
-                if !self.send_to(from, &Wire::Response { number, response })
+                if !replication.send_to(from, &Wire::Response { number, response })
                     && let Some(requeue) = requeue
                 {
-                    self.dispatch_message(from, requeue);
+                    replication.dispatch_message(from, requeue);
                 }
             }
         }
@@ -75,22 +85,39 @@ impl Replication {
 
     /// Runs a purge in its own task. The link also carries the heartbeats of all groups, so it must
     /// not wait for a long purge or for its commit.
-    fn spawn_purge(&self, from: NodeId, number: u64, queue: Arc<Queue>, call: Call) {
-        if let Some(this) = self.weak_self.upgrade() {
+    fn spawn_purge(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        number: u64,
+        queue: Arc<Queue>,
+        call: Call,
+    ) {
+        if let Some(this) = replication.weak_self.upgrade() {
             tokio::spawn(async move {
-                let response = this.clone().serve_purge(queue, call).await;
+                let response = this.proxy.serve_purge(&this, queue, call).await;
                 this.send_to(from, &Wire::Response { number, response });
             });
         }
     }
 
-    fn serve_call(&self, from: NodeId, queue: QueueId, call: Call) -> CallResponse {
+    fn serve_call(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        queue: QueueId,
+        call: Call,
+    ) -> CallResponse {
         match call {
-            Call::ReplicaStatus => return self.serve_replica_status(queue),
-            Call::CommittedMembers { group } => return self.serve_committed_members(group),
-            Call::CurrentCounts(queues) => return self.serve_current_counts(&queues),
+            Call::ReplicaStatus => return self.serve_replica_status(replication, queue),
+            Call::CommittedMembers { group } => return replication.serve_committed_members(group),
+            Call::CurrentCounts(queues) => return self.serve_current_counts(replication, &queues),
             Call::HasRequester(name) => {
-                let consumers = self.engine.direct_replies.has_local_requester(&name).into();
+                let consumers = replication
+                    .engine
+                    .direct_replies
+                    .has_local_requester(&name)
+                    .into();
                 return CallResponse::Counts {
                     ready: 0,
                     consumers,
@@ -98,12 +125,12 @@ impl Replication {
             }
             _ => {}
         }
-        let Some(queue) = self.led_queue(queue) else {
+        let Some(queue) = self.led_queue(replication, queue) else {
             return CallResponse::Error(WireError::Unavailable);
         };
         match call {
             Call::Counts | Call::Redeclare | Call::PrepareDelete { .. } => {
-                match self.local_counts(&queue, &call) {
+                match self.local_counts(replication, &queue, &call) {
                     Some((ready, consumers)) => CallResponse::Counts { ready, consumers },
                     // The caller retries and soon finds that the queue is gone.
                     None => CallResponse::Error(WireError::Unavailable),
@@ -125,30 +152,36 @@ impl Replication {
             | Call::Backup { .. } => CallResponse::Error(WireError::Unavailable),
             // The caller retries shortly.
             Call::Get { .. } | Call::DeduplicationKeys(_)
-                if self.context().is_fenced(queue.driver) || self.context().is_starting() =>
+                if replication.context().is_fenced(queue.driver)
+                    || replication.context().is_starting() =>
             {
                 CallResponse::Error(WireError::Unavailable)
             }
             Call::Get {
                 channel_id: channel,
                 no_ack,
-            } => self.serve_get(from, &queue, channel, no_ack),
+            } => self.serve_get(replication, from, &queue, channel, no_ack),
             Call::DeduplicationKeys(entries) => {
                 let keys = queue.deduplication_keys(&entries);
                 CallResponse::DeduplicationKeys(keys.into_iter().map(|key| key.0).collect())
             }
-            Call::AttachWithTag(attach, tag) => {
-                self.serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
-            }
+            Call::AttachWithTag(attach, tag) => self.serve_attach(
+                replication,
+                from,
+                &queue,
+                &attach,
+                tag,
+                AttachKind::Existing,
+            ),
             Call::AttachNew(attach, tag) => {
-                self.serve_attach(from, &queue, &attach, tag, AttachKind::New)
+                self.serve_attach(replication, from, &queue, &attach, tag, AttachKind::New)
             }
         }
     }
 
-    fn serve_replica_status(&self, queue: QueueId) -> CallResponse {
-        let queue = self.context().queue(queue);
-        match queue.and_then(|queue| local_replica_status(self.context(), &queue)) {
+    fn serve_replica_status(&self, replication: &Replication, queue: QueueId) -> CallResponse {
+        let queue = replication.context().queue(queue);
+        match queue.and_then(|queue| local_replica_status(replication.context(), &queue)) {
             Some(copy) => CallResponse::ExtendedReplicaStatus {
                 term: copy.term,
                 last_index: copy.last_index,
@@ -164,27 +197,33 @@ impl Replication {
 
     fn serve_get(
         &self,
+        replication: &Replication,
         from: NodeId,
         queue: &Arc<Queue>,
         channel: ChannelId,
         no_ack: bool,
     ) -> CallResponse {
-        let remote_channel = self.remote_channel(from, channel, 0);
+        let remote_channel = self.remote_channel(replication, from, channel, 0);
         if queue.counts().ready > 0
-            && let Some(group) = self.engine.with_queue(queue, |deferred| {
-                queue.prepare_deliveries(self.context(), 1, deferred)
+            && let Some(group) = replication.engine.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(replication.context(), 1, deferred)
             })
         {
-            self.context().groups.flush_group(group);
+            replication.context().groups.flush_group(group);
             // The caller retries shortly, by which time the commit should be done.
             return CallResponse::Error(WireError::Unavailable);
         }
         let mut deferred = Deferred::default();
         queue.touch();
-        let got = queue.get(self.context(), &remote_channel, no_ack, &mut deferred);
+        let got = queue.get(
+            replication.context(),
+            &remote_channel,
+            no_ack,
+            &mut deferred,
+        );
         let must_repeat =
             deferred.must_repeat_get || deferred.awaits_repair || deferred.awaited_fetch.is_some();
-        self.engine.run_deferred(queue, deferred);
+        replication.engine.run_deferred(queue, deferred);
         match got {
             Ok(None) if must_repeat => CallResponse::Error(WireError::Unavailable),
             Err(error) => CallResponse::Error(WireError::of(error)),
@@ -210,6 +249,7 @@ impl Replication {
 
     fn serve_attach(
         &self,
+        replication: &Replication,
         from: NodeId,
         queue: &Arc<Queue>,
         attach: &AttachRequest,
@@ -222,14 +262,14 @@ impl Replication {
             consumer,
             unacked: held,
         } = attach;
-        let remote_channel = self.remote_channel(from, *channel_state, *channel);
+        let remote_channel = self.remote_channel(replication, from, *channel_state, *channel);
         // A consumer with unacknowledged deliveries has been attached before.
         if held.is_empty()
-            && let Some(group) = self.engine.with_queue(queue, |deferred| {
-                queue.prepare_deliveries(self.context(), consumer.prefetch, deferred)
+            && let Some(group) = replication.engine.with_queue(queue, |deferred| {
+                queue.prepare_deliveries(replication.context(), consumer.prefetch, deferred)
             })
         {
-            self.context().groups.flush_group(group);
+            replication.context().groups.flush_group(group);
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {
@@ -246,14 +286,14 @@ impl Replication {
         };
         let mut deferred = Deferred::default();
         let taken = queue.reattach_consumer(
-            self.context(),
+            replication.context(),
             &remote_channel,
             consumer,
             &held,
             kind,
             &mut deferred,
         );
-        self.engine.run_deferred(queue, deferred);
+        replication.engine.run_deferred(queue, deferred);
         match taken {
             Ok(()) => CallResponse::Attached,
             Err(error) => CallResponse::Error(WireError::of(error)),

@@ -8,6 +8,7 @@ use broker_core::queue::{ChannelId, EntryId, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
+use super::Proxy;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
@@ -29,7 +30,7 @@ pub(in crate::replication) struct UnsentSettlement {
 }
 
 impl UnsentSettlements {
-    pub(in crate::replication) fn remove_where(&self, which: impl Fn(&UnsentSettlement) -> bool) {
+    pub(super) fn remove_where(&self, which: impl Fn(&UnsentSettlement) -> bool) {
         self.0.lock().retain(|settle| !which(settle));
     }
 
@@ -52,7 +53,7 @@ impl UnsentSettlements {
     }
 
     /// Returns whether there are unsent settlements for any queue that `which` selects.
-    pub(in crate::replication) fn has_any(&self, which: impl Fn(QueueId) -> bool) -> bool {
+    pub(super) fn has_any(&self, which: impl Fn(QueueId) -> bool) -> bool {
         let unsent = self.0.lock();
         unsent.iter().any(|settle| which(settle.queue))
     }
@@ -67,11 +68,27 @@ impl Attachments {
     }
 }
 
-impl Replication {
+impl Proxy {
+    pub(in crate::replication) fn remove_unsent_settlements(
+        &self,
+        which: impl Fn(&UnsentSettlement) -> bool,
+    ) {
+        self.unsent_settlements.remove_where(which);
+    }
+
+    /// See [`UnsentSettlements::has_any`].
+    pub(in crate::replication) fn has_unsent_settlements(
+        &self,
+        which: impl Fn(QueueId) -> bool,
+    ) -> bool {
+        self.unsent_settlements.has_any(which)
+    }
+
     /// Passes a settlement to the queue's leader, which may be this node. Returns `false` if it was
     /// kept to be sent later.
-    pub(crate) fn settle_remote(
+    pub(in crate::replication) fn settle_remote(
         &self,
+        replication: &Replication,
         queue: &Queue,
         channel: ChannelId,
         entries: &[EntryId],
@@ -80,7 +97,10 @@ impl Replication {
         let is_replayable_requeue =
             queue.driver.is_replicated() && matches!(how, Settlement::Requeue(_));
         let acquired_counts = if is_replayable_requeue {
-            self.context().redeliveries.take(queue.id, channel, entries)
+            replication
+                .context()
+                .redeliveries
+                .take(queue.id, channel, entries)
         } else {
             Vec::new()
         };
@@ -92,11 +112,11 @@ impl Replication {
             how,
         };
         if is_replayable_requeue
-            && !self.context().is_remote(queue)
-            && !self.context().is_resyncing(queue.driver)
+            && !replication.context().is_remote(queue)
+            && !replication.context().is_resyncing(queue.driver)
         {
-            if let Some(queue) = self.context().queue(queue.id) {
-                self.settle_as_leader(&queue, &settle);
+            if let Some(queue) = replication.context().queue(queue.id) {
+                self.settle_as_leader(replication, &queue, &settle);
             }
             return true;
         }
@@ -105,7 +125,7 @@ impl Replication {
             .lock()
             .iter()
             .any(|waiting| waiting.queue == queue.id && waiting.channel == channel);
-        let is_sent = !waits && self.send_settlement(queue, &settle);
+        let is_sent = !waits && self.send_settlement(replication, queue, &settle);
         if !is_sent {
             unsent.lock().push(settle);
         }
@@ -114,8 +134,13 @@ impl Replication {
 
     /// Sends a settlement to the queue's leader, if all consumers that the channel has on the queue
     /// are attached to it. Returns whether it was sent.
-    fn send_settlement(&self, queue: &Queue, settle: &UnsentSettlement) -> bool {
-        let Leader::Remote(node) = self.queue_leader(queue) else {
+    fn send_settlement(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+        settle: &UnsentSettlement,
+    ) -> bool {
+        let Leader::Remote(node) = replication.queue_leader(queue) else {
             return false;
         };
         if !self
@@ -124,67 +149,76 @@ impl Replication {
         {
             return false;
         }
-        let is_sent = self.send_to(
+        let is_sent = replication.send_to(
             node,
             &Wire::Settle {
                 queue: queue.id,
                 channel_id: settle.channel,
                 entries: settle.entries.iter().map(|entry| entry.0).collect(),
-                how: self.wire_settlement(node, settle.how),
+                how: replication.wire_settlement(node, settle.how),
             },
         );
         if is_sent {
-            self.buffer_if_requeue(queue, settle, Some(node));
+            self.buffer_if_requeue(replication, queue, settle, Some(node));
         }
         is_sent
     }
 
-    fn settle_as_leader(&self, queue: &Arc<Queue>, settle: &UnsentSettlement) {
-        self.engine.with_queue(queue, |deferred| {
+    fn settle_as_leader(
+        &self,
+        replication: &Replication,
+        queue: &Arc<Queue>,
+        settle: &UnsentSettlement,
+    ) {
+        replication.engine.with_queue(queue, |deferred| {
             queue.settle_local(
-                self.context(),
+                replication.context(),
                 settle.channel,
                 &settle.entries,
                 settle.how,
                 deferred,
             );
         });
-        self.buffer_if_requeue(queue, settle, Some(self.me()));
+        self.buffer_if_requeue(replication, queue, settle, Some(replication.me()));
     }
 
     /// Buffers a requeue for its replay. It must have been sent to `leader` already, or never be
     /// sent: if it followed its replay, it would count again.
     pub(super) fn buffer_if_requeue(
         &self,
+        replication: &Replication,
         queue: &Queue,
         settle: &UnsentSettlement,
         leader: Option<NodeId>,
     ) {
         if !settle.acquired_counts.is_empty() {
             let deliveries = (&settle.entries[..], &settle.acquired_counts[..]);
-            self.settlement_buffer
+            replication
+                .settlement_buffer
                 .push_requeue(queue, deliveries, settle.how, leader);
         }
     }
 
-    pub(super) fn send_unsent_settlements(&self) {
+    pub(super) fn send_unsent_settlements(&self, replication: &Replication) {
         let unsent = std::mem::take(&mut *self.unsent_settlements.0.lock());
         let mut left = Vec::new();
         for settle in unsent {
-            let Some(queue) = self.context().queue(settle.queue) else {
+            let Some(queue) = replication.context().queue(settle.queue) else {
                 continue;
             };
-            let sent = match self.queue_leader(&queue) {
+            let sent = match replication.queue_leader(&queue) {
                 Leader::Local => {
-                    let is_here =
-                        self.attachments
-                            .is_channel_attached_to(self.me(), &queue, settle.channel);
+                    let is_here = self.attachments.is_channel_attached_to(
+                        replication.me(),
+                        &queue,
+                        settle.channel,
+                    );
                     if is_here {
-                        self.settle_as_leader(&queue, &settle);
+                        self.settle_as_leader(replication, &queue, &settle);
                     }
                     is_here
                 }
-                _ => self.send_settlement(&queue, &settle),
+                _ => self.send_settlement(replication, &queue, &settle),
             };
             if !sent {
                 left.push(settle);

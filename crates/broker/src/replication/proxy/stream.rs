@@ -14,6 +14,7 @@ use cluster::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use super::Proxy;
 use crate::format::stream_block::StreamBlock;
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -86,14 +87,15 @@ fn read_response(stream: &Stream, offset: u64, outcome: ReadOutcome) -> StreamRe
     }
 }
 
-impl Replication {
+impl Proxy {
     /// Calls the stream's leader. Returns `None` if this node leads it.
     async fn call_stream_leader(
         &self,
+        replication: &Replication,
         queue: &Queue,
         call: StreamCall,
     ) -> Result<Option<CallResponse>, Refusal> {
-        match self.call_leader(queue, Call::Stream(call)).await {
+        match replication.call_leader(queue, Call::Stream(call)).await {
             Ok(reply) => Ok(reply.map(|(_, response)| response)),
             Err(CallError::Refused(refusal)) => Err(refusal),
             Err(CallError::Queue(_)) => Err(Refusal::QueueNotFound {
@@ -107,13 +109,14 @@ impl Replication {
     /// node is the leader.
     pub(crate) async fn stream_bounds_at_leader(
         &self,
+        replication: &Replication,
         queue: &Queue,
         time: Timestamp,
         name: Option<&str>,
     ) -> Result<Option<StreamBounds>, Refusal> {
         let (time_ms, name) = (time.0, name.map(str::to_owned));
         let call = StreamCall::Bounds { time_ms, name };
-        match self.call_stream_leader(queue, call).await? {
+        match self.call_stream_leader(replication, queue, call).await? {
             None => Ok(None),
             Some(CallResponse::Stream(StreamResponse::Bounds(bounds))) => Ok(Some(bounds)),
             Some(_) => Err(no_leader_refusal(queue)),
@@ -123,10 +126,11 @@ impl Replication {
     /// Returns the named offsets at the leader, or `None` if this node is the leader.
     pub(crate) async fn named_offsets_at_leader(
         &self,
+        replication: &Replication,
         queue: &Queue,
     ) -> Result<Option<NamedOffsets>, Refusal> {
         match self
-            .call_stream_leader(queue, StreamCall::NamedOffsets)
+            .call_stream_leader(replication, queue, StreamCall::NamedOffsets)
             .await?
         {
             None => Ok(None),
@@ -138,12 +142,13 @@ impl Replication {
     /// Reads at the leader. Returns `None` if this node is the leader.
     pub(crate) async fn read_stream_at_leader(
         &self,
+        replication: &Replication,
         queue: &Queue,
         offset: u64,
     ) -> Result<Option<ReadOutcome>, Refusal> {
         let may_wait = false;
         let call = StreamCall::Read { offset, may_wait };
-        let Some(response) = self.call_stream_leader(queue, call).await? else {
+        let Some(response) = self.call_stream_leader(replication, queue, call).await? else {
             return Ok(None);
         };
         let outcome = read_outcome(response, offset);
@@ -154,30 +159,32 @@ impl Replication {
     /// other node has served the read.
     pub(crate) async fn poll_stream_at_leader(
         &self,
+        replication: &Replication,
         queue: &Queue,
         offset: u64,
     ) -> Option<ReadOutcome> {
-        let Leader::Remote(leader) = self.queue_leader(queue) else {
+        let Leader::Remote(leader) = replication.queue_leader(queue) else {
             return None;
         };
         let may_wait = true;
         let call = Call::Stream(StreamCall::Read { offset, may_wait });
-        let response = self.call_with_timeout(leader, queue.id, call, POLL_TIMEOUT);
+        let response = replication.call_with_timeout(leader, queue.id, call, POLL_TIMEOUT);
         read_outcome(response.await?, offset)
     }
 
     /// Asks one node after another for the block with this offset. Former members are asked too.
     pub(in crate::replication) async fn read_other_replicas(
         &self,
+        replication: &Replication,
         queue: QueueId,
         offset: u64,
     ) -> Option<Arc<StreamBlock>> {
-        for node in self.other_nodes() {
-            if self.is_unreachable(node) {
+        for node in replication.other_nodes() {
+            if replication.is_unreachable(node) {
                 continue;
             }
             let call = Call::Stream(StreamCall::ReadReplica { offset });
-            let response = self
+            let response = replication
                 .call_with_timeout(node, queue, call, POLL_TIMEOUT)
                 .await;
             if let Some(ReadOutcome::Block(block)) =
@@ -193,11 +200,12 @@ impl Replication {
     /// Returns `None` if the node does not respond.
     pub(in crate::replication) async fn replica_end(
         &self,
+        replication: &Replication,
         node: NodeId,
         queue: QueueId,
     ) -> Option<u64> {
         let call = Call::Stream(StreamCall::ReplicaEnd);
-        let response = self.call_with_timeout(node, queue, call, REPLICA_END_TIMEOUT);
+        let response = replication.call_with_timeout(node, queue, call, REPLICA_END_TIMEOUT);
         match response.await? {
             CallResponse::Stream(StreamResponse::ReplicaEnd(offset)) => Some(offset),
             _ => Some(0),
@@ -207,27 +215,35 @@ impl Replication {
     /// Serves a call in its own task, because it may wait for a message or for the disk.
     pub(super) fn on_stream_call(
         &self,
+        replication: &Replication,
         from: NodeId,
         number: u64,
         queue: QueueId,
         call: StreamCall,
     ) {
-        let Some(this) = self.weak_self.upgrade() else {
+        let Some(this) = replication.weak_self.upgrade() else {
             return;
         };
         tokio::spawn(async move {
-            let served = this.serve_stream_call(queue, call).await;
+            let served = this.proxy.serve_stream_call(&this, queue, call).await;
             let unavailable = CallResponse::Error(WireError::Unavailable);
             let response = served.map_or(unavailable, CallResponse::Stream);
             this.send_to(from, &Wire::Response { number, response });
         });
     }
 
-    async fn serve_stream_call(&self, queue: QueueId, call: StreamCall) -> Option<StreamResponse> {
+    async fn serve_stream_call(
+        &self,
+        replication: &Replication,
+        queue: QueueId,
+        call: StreamCall,
+    ) -> Option<StreamResponse> {
         let queue = match call {
-            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => self.context().queue(queue),
+            StreamCall::ReplicaEnd | StreamCall::ReadReplica { .. } => {
+                replication.context().queue(queue)
+            }
             StreamCall::Bounds { .. } | StreamCall::Read { .. } | StreamCall::NamedOffsets => {
-                self.led_queue(queue)
+                self.led_queue(replication, queue)
             }
         };
         let stream = queue?.as_stream()?.clone();
@@ -240,16 +256,18 @@ impl Replication {
             StreamCall::ReadReplica { offset } => read_response(
                 &stream,
                 offset,
-                self.engine.read_replica(&stream, offset).await,
+                replication.engine.read_replica(&stream, offset).await,
             ),
             StreamCall::Read { offset, may_wait } => {
-                self.serve_read(&stream, offset, may_wait).await
+                self.serve_read(replication, &stream, offset, may_wait)
+                    .await
             }
         })
     }
 
     async fn serve_read(
         &self,
+        replication: &Replication,
         stream: &Arc<Stream>,
         offset: u64,
         may_wait: bool,
@@ -259,7 +277,7 @@ impl Replication {
             // The read below shows whether anything has arrived.
             let _ = timeout(POLL_WAIT, changed).await;
         }
-        let outcome = self.engine.read_repaired(stream, offset).await;
+        let outcome = replication.engine.read_repaired(stream, offset).await;
         read_response(stream, offset, outcome)
     }
 }

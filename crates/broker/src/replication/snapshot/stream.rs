@@ -30,7 +30,12 @@ fn piece(stream: &Stream, entry: u64, blob: Bytes) -> SnapshotMessage {
 
 fn ask_replica_end(replication: &Replication, node: NodeId, stream: QueueId) -> Option<u64> {
     let replication = replication.weak_self.upgrade()?;
-    wait_for(async move { replication.replica_end(node, stream).await })
+    wait_for(async move {
+        replication
+            .proxy
+            .replica_end(&replication, node, stream)
+            .await
+    })
 }
 
 /// Reads this node's replica, or that of another node where this one has lost the message.
@@ -42,10 +47,9 @@ fn read(replication: &Replication, stream: &Stream, offset: u64) -> ReadOutcome 
     if !stream.has_lost(offset, &local) {
         return local;
     }
-    let elsewhere = replication
-        .weak_self
-        .upgrade()
-        .and_then(|own| wait_for(async move { own.read_other_replicas(id, offset).await }));
+    let elsewhere = replication.weak_self.upgrade().and_then(|own| {
+        wait_for(async move { own.proxy.read_other_replicas(&own, id, offset).await })
+    });
     elsewhere.map_or(local, ReadOutcome::Block)
 }
 

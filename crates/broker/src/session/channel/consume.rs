@@ -70,7 +70,10 @@ impl Channel {
         self.end_turn();
         if let Some(replication) = &self.node.replication {
             for (leader, queue) in leaders {
-                replication.await_prefetch(leader, queue).await;
+                replication
+                    .proxy
+                    .await_prefetch(replication, leader, queue)
+                    .await;
             }
         }
         Ok(())

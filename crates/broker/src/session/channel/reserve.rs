@@ -81,7 +81,12 @@ impl Channel {
         let replication = self.node.replication.as_ref();
         let logged_by = replication.filter(|own| queue.driver.is_replicated() && own.has_epochs());
         let removed = match logged_by {
-            Some(replication) => replication.discard(&queue, entries).await?,
+            Some(replication) => {
+                replication
+                    .proxy
+                    .discard(replication, &queue, entries)
+                    .await?
+            }
             None => self.node.engine.with_queue(&queue, |deferred| {
                 queue.discard(context, &entries, deferred)
             }),

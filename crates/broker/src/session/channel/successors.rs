@@ -86,7 +86,10 @@ impl SettledKeys {
             let (queue, entries) = (&settled.queue, &settled.entries);
             let keys = match &node.replication {
                 Some(replication) => {
-                    let keys = replication.deduplication_keys(queue, entries).await;
+                    let keys = replication
+                        .proxy
+                        .deduplication_keys(replication, queue, entries)
+                        .await;
                     keys.map_err(|_| Refusal::PartialTransaction)?
                 }
                 None => Some(queue.deduplication_keys(entries)),

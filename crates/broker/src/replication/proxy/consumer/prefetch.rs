@@ -13,15 +13,21 @@ use super::Attachment;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::{Call, Wire};
+use crate::replication::proxy::Proxy;
 
-impl Replication {
+impl Proxy {
     /// Records a consumer's prefetch, and sends it to the queue's leader if that is another node.
     /// Returns that node if a change was sent.
-    pub(crate) fn set_prefetch(&self, consumer: ConsumerId, prefetch: u16) -> Option<NodeId> {
+    pub(crate) fn set_prefetch(
+        &self,
+        replication: &Replication,
+        consumer: ConsumerId,
+        prefetch: u16,
+    ) -> Option<NodeId> {
         let mut sent_to = None;
-        self.update_attachment(consumer, |own, remote_node| {
+        self.update_attachment(replication, consumer, |own, remote_node| {
             if std::mem::replace(&mut own.consumer.prefetch, prefetch) != prefetch {
-                sent_to = remote_node.filter(|at| self.send_prefetch(*at, own));
+                sent_to = remote_node.filter(|at| self.send_prefetch(replication, *at, own));
             }
         });
         sent_to
@@ -29,36 +35,49 @@ impl Replication {
 
     /// Waits for a round trip to a queue's leader. It has then applied the prefetch that was sent to
     /// it, and the deliveries that it made under the previous one have arrived.
-    pub(crate) async fn await_prefetch(&self, leader: NodeId, queue: QueueId) {
-        self.call(leader, queue, Call::Counts).await;
+    pub(crate) async fn await_prefetch(
+        &self,
+        replication: &Replication,
+        leader: NodeId,
+        queue: QueueId,
+    ) {
+        replication.call(leader, queue, Call::Counts).await;
     }
 
     /// Sends a consumer's prefetch to its leader, and returns whether it was sent.
-    pub(super) fn send_prefetch(&self, at: NodeId, own: &Attachment) -> bool {
+    pub(super) fn send_prefetch(
+        &self,
+        replication: &Replication,
+        at: NodeId,
+        own: &Attachment,
+    ) -> bool {
         let message = Wire::SetPrefetch {
             queue: own.queue.id,
             consumer: own.consumer.id.0,
             prefetch: own.consumer.prefetch,
         };
-        self.send_to(at, &message)
+        replication.send_to(at, &message)
     }
 
     /// Brings the prefetch of a consumer that was just attached to a local queue, with `applied`,
     /// up to date. Repeats, because the client may set a newer value that this call overwrites.
     pub(super) fn sync_local_prefetch(
         &self,
+        replication: &Replication,
         queue: &Arc<Queue>,
         consumer: ConsumerId,
         mut applied: u16,
     ) {
         loop {
             let mut wanted = applied;
-            self.update_attachment(consumer, |own, _| wanted = own.consumer.prefetch);
+            self.update_attachment(replication, consumer, |own, _| {
+                wanted = own.consumer.prefetch
+            });
             if wanted == applied {
                 return;
             }
-            self.engine.with_queue(queue, |deferred| {
-                queue.set_prefetch(self.context(), consumer, wanted, deferred)
+            replication.engine.with_queue(queue, |deferred| {
+                queue.set_prefetch(replication.context(), consumer, wanted, deferred)
             });
             applied = wanted;
         }

@@ -15,6 +15,7 @@ use crate::queue::{AttachKind, Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
 use crate::replication::failover::resync::detach_if_closed;
 use crate::replication::protocol::Wire;
+use crate::replication::proxy::Proxy;
 use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::{CallError, Leader, Lifetime};
 
@@ -43,25 +44,31 @@ impl Attachments {
     }
 }
 
-impl Replication {
+impl Proxy {
     /// Asks the other nodes to attach their consumers on this group's queues again. This node has
     /// stepped down, if only briefly, and has dropped all of them.
-    pub(crate) fn request_reattach(&self, stream: LogStreamId) {
-        for node in self.other_nodes() {
-            self.send_to(node, &Wire::ReattachGroup { stream: stream.0 });
+    pub(in crate::replication) fn request_reattach(
+        &self,
+        replication: &Replication,
+        stream: LogStreamId,
+    ) {
+        for node in replication.other_nodes() {
+            replication.send_to(node, &Wire::ReattachGroup { stream: stream.0 });
         }
     }
 
     /// Reattaches the consumers that are not attached to their queue's leader, and sends unsent
     /// settlements.
-    pub(crate) fn tick_attachments(self: &Arc<Self>) {
+    pub(in crate::replication) fn tick_attachments(&self, replication: &Arc<Replication>) {
         let detached: Vec<ConsumerId> = self
             .attachments
             .iter()
             .filter(|own| !own.is_attaching)
-            .filter(|own| match self.queue_leader(&own.queue) {
-                Leader::Local => own.attached_to != Some(self.me()),
-                Leader::Remote(node) => own.attached_to != Some(node) && self.links.is_up(node),
+            .filter(|own| match replication.queue_leader(&own.queue) {
+                Leader::Local => own.attached_to != Some(replication.me()),
+                Leader::Remote(node) => {
+                    own.attached_to != Some(node) && replication.links.is_up(node)
+                }
                 Leader::Unknown => false,
             })
             .map(|own| *own.key())
@@ -70,22 +77,22 @@ impl Replication {
             if let Some(mut own) = self.attachments.get_mut(&consumer) {
                 own.is_attaching = true;
             }
-            let this = self.clone();
-            tokio::spawn(async move { this.reattach(consumer).await });
+            let this = replication.clone();
+            tokio::spawn(async move { this.proxy.reattach(&this, consumer).await });
         }
-        self.cancel_orphaned_consumers();
-        self.send_unsent_settlements();
+        self.cancel_orphaned_consumers(replication);
+        self.send_unsent_settlements(replication);
     }
 
     /// Cancels the consumers of classic queues whose home node has been unreachable for too long.
     // rabbitmq: consumers of a classic queue receive basic.cancel when its node goes down
-    fn cancel_orphaned_consumers(&self) {
+    fn cancel_orphaned_consumers(&self, replication: &Replication) {
         let is_lost = |own: &Attachment| {
             let lives_elsewhere = matches!(own.queue.driver, QueueDriver::Remote(_));
             let waited = own
                 .detached_since
                 .is_some_and(|since| since.elapsed() > DETACHED_TIMEOUT);
-            waited && lives_elsewhere && self.is_unreachable(own.queue.home)
+            waited && lives_elsewhere && replication.is_unreachable(own.queue.home)
         };
         let attachments = self.attachments.iter();
         let lost = attachments.filter(|own| is_lost(own)).map(|own| *own.key());
@@ -94,7 +101,7 @@ impl Replication {
         }
     }
 
-    async fn reattach(&self, id: ConsumerId) {
+    async fn reattach(&self, replication: &Replication, id: ConsumerId) {
         let Some((channel, queue, mut consumer)) = self.attachments.get(&id).map(|own| {
             let mut consumer = own.consumer.clone();
             consumer.paused = own.paused;
@@ -110,7 +117,7 @@ impl Replication {
                 .map(|own| own.entry)
                 .collect()
         };
-        self.flush_receipts();
+        self.flush_receipts(replication);
         held.extend(self.unsent_settlements.entries_of(queue.id, channel.id));
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
@@ -120,6 +127,7 @@ impl Replication {
         };
         let attached = self
             .attach_remote(
+                replication,
                 &queue,
                 &channel,
                 &paused_consumer,
@@ -135,20 +143,20 @@ impl Replication {
                 let mut deferred = Deferred::default();
                 let paused = consumer.paused;
                 let taken = queue.reattach_consumer(
-                    self.context(),
+                    replication.context(),
                     &channel,
                     consumer,
                     &held,
                     AttachKind::Existing,
                     &mut deferred,
                 );
-                self.engine.run_deferred(&queue, deferred);
+                replication.engine.run_deferred(&queue, deferred);
                 if taken.is_err() {
                     self.attachments.on_consumer_cancelled(id);
                 }
-                self.sync_local_prefetch(&queue, id, paused_consumer.prefetch);
-                self.sync_local_pause(&queue, id, paused);
-                Some(self.me())
+                self.sync_local_prefetch(replication, &queue, id, paused_consumer.prefetch);
+                self.sync_local_pause(replication, &queue, id, paused);
+                Some(replication.me())
             }
             Err(CallError::Queue(_)) => {
                 self.attachments.on_consumer_cancelled(id);
@@ -157,84 +165,107 @@ impl Replication {
             Err(CallError::Refused(_)) => None,
         };
         if let Some(at) = at {
-            self.report_if_active(at, &queue, id);
+            replication.report_if_active(at, &queue, id);
         }
         let is_wanted = match self.attachments.get_mut(&id) {
             Some(mut own) => {
                 own.finish_attach(at);
-                if let Some(at) = own.attached_to.filter(|at| *at != self.me()) {
+                if let Some(at) = own.attached_to.filter(|at| *at != replication.me()) {
                     if own.consumer.prefetch != paused_consumer.prefetch {
-                        self.send_prefetch(at, &own);
+                        self.send_prefetch(replication, at, &own);
                     }
-                    self.sync_remote_pause(at, &own, paused_consumer.paused);
+                    self.sync_remote_pause(replication, at, &own, paused_consumer.paused);
                 }
                 true
             }
             None => false,
         };
         if !is_wanted {
-            self.undo_attach(&queue, &channel, id, at);
+            self.undo_attach(replication, &queue, &channel, id, at);
         }
         if let Some(at) = at {
             tracing::info!(queue = %queue.name, consumer = id.0, at = at.0, held = held.len(),
                 "reattached a consumer to its queue's leader");
         }
-        self.respond_to_resyncs();
+        replication.respond_to_resyncs();
     }
 
     /// Sends the leader the pause reasons that differ from those that the consumer was
     /// attached with.
-    fn sync_remote_pause(&self, at: NodeId, own: &Attachment, attached_with: Pause) {
+    fn sync_remote_pause(
+        &self,
+        replication: &Replication,
+        at: NodeId,
+        own: &Attachment,
+        attached_with: Pause,
+    ) {
         let whose = (own.queue.id, own.consumer.id);
         let (lifted, further) = (
             attached_with.without(own.paused),
             own.paused.without(attached_with),
         );
         if !further.is_none() {
-            self.send_pause(at, whose, further);
+            self.send_pause(replication, at, whose, further);
         }
         if !lifted.is_none() {
-            self.send_resume(at, whose, lifted);
+            self.send_resume(replication, at, whose, lifted);
         }
     }
 
     /// Like `sync_remote_pause`, for a queue that this node leads. The outbox may have drained
     /// while the consumer was not attached.
-    fn sync_local_pause(&self, queue: &Arc<Queue>, consumer: ConsumerId, attached_with: Pause) {
+    fn sync_local_pause(
+        &self,
+        replication: &Replication,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+        attached_with: Pause,
+    ) {
         let mut paused = attached_with;
-        self.update_attachment(consumer, |own, _| paused = own.paused);
+        self.update_attachment(replication, consumer, |own, _| paused = own.paused);
         let (lifted, further) = (attached_with.without(paused), paused.without(attached_with));
         // A full outbox pauses the consumer again by itself.
         queue.pause(consumer, further.without(Pause::WINDOW));
         if !lifted.is_none() {
-            self.engine.resume(queue, consumer, lifted);
+            replication.engine.resume(queue, consumer, lifted);
         }
     }
 
     /// Undoes an attach during which the client cancelled the consumer or closed its channel.
     fn undo_attach(
         &self,
+        replication: &Replication,
         queue: &Arc<Queue>,
         channel: &ChannelState,
         consumer: ConsumerId,
         at: Option<NodeId>,
     ) {
         match at {
-            Some(at) if at != self.me() => self.send_cancel(at, queue, consumer),
+            Some(at) if at != replication.me() => {
+                self.send_cancel(replication, at, queue, consumer)
+            }
             Some(_) => {
                 let mut deferred = Deferred::default();
-                self.engine.remove_consumer(queue, consumer, &mut deferred);
-                self.engine.run_deferred(queue, deferred);
+                replication
+                    .engine
+                    .remove_consumer(queue, consumer, &mut deferred);
+                replication.engine.run_deferred(queue, deferred);
             }
-            None => self.cancel_unanswered_attach(queue, consumer),
+            None => self.cancel_unanswered_attach(replication, queue, consumer),
         }
-        detach_if_closed(&self.engine, queue, channel);
+        detach_if_closed(&replication.engine, queue, channel);
     }
 
     /// Invalidates all attachments to `node` and fails the pending calls to it, because their
     /// session has ended.
-    pub(crate) fn invalidate_attachments(&self, node: NodeId) {
-        self.pending_calls.fail_calls_to(node, Lifetime::Session);
+    pub(in crate::replication) fn invalidate_attachments(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+    ) {
+        replication
+            .pending_calls
+            .fail_calls_to(node, Lifetime::Session);
         for mut own in self.attachments.iter_mut() {
             own.invalidate(node);
         }
