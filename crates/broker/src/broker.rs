@@ -692,7 +692,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
             && node.replication.as_ref().is_none_or(|own| own.is_steady());
         if turn.is_multiple_of(SECOND_TICKS) {
             if let Some(replication) = &node.replication {
-                replication.tick_failover_cleanup();
+                replication.failover.tick_failover_cleanup(replication);
                 replication.send_stream_reports();
             }
             let context = node.context();

@@ -70,7 +70,7 @@ use parking_lot::Mutex;
 use storage::{LogStreamId, Storage};
 
 use self::early_batches::EarlyBatches;
-use self::failover::{cleanup, lost_log, resync, settle_replay, silent_nodes};
+use self::failover::Failover;
 use self::gossip::Gossip;
 use self::inherited_links::InheritedLinks;
 use self::lease::{barrier, grant, renew};
@@ -105,7 +105,7 @@ pub(crate) struct Replication {
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
     pub(crate) group_counts: group_count::GroupCounts,
     pub(crate) survey_findings: group_recovery::SurveyFindings,
-    recovering_groups: lost_log::RecoveringGroups,
+    pub(crate) failover: Failover,
     pub(crate) proxy: Proxy,
     pending_calls: rpc::PendingCalls,
     pending_connections: connection_limits::PendingConnections,
@@ -118,19 +118,15 @@ pub(crate) struct Replication {
     pub(crate) spare_entries: Mutex<HashMap<LogStreamId, cluster::SpareEntries>>,
     running_comparison: comparison::RunningComparison,
     disputes: comparison::disputes::Disputes,
-    failover_cleanup: cleanup::FailoverCleanup,
     epochs: epochs::Epochs,
-    silent_nodes: silent_nodes::SilentNodes,
     deletions: deletion::Deletions,
     leader_balancer: rebalance::LeaderBalancer,
-    settlement_buffer: settle_replay::SettlementBuffer,
 
     apply_barrier: barrier::ApplyBarrier,
     granted_leases: grant::GrantedLeases,
     pub(crate) metadata_lease: renew::MetadataLease,
     pub(crate) gossip: Arc<Gossip>,
     pub(crate) inherited_links: InheritedLinks,
-    pending_resyncs: resync::PendingResyncs,
     pub(crate) nodes: nodes::ClusterNodes,
     address_book: address_book::AddressBook,
     identity: OnceLock<Arc<NodeIdentity>>,
@@ -177,7 +173,7 @@ impl Replication {
             queue_groups: OnceLock::new(),
             group_counts: group_count::GroupCounts::default(),
             survey_findings: group_recovery::SurveyFindings::default(),
-            recovering_groups: lost_log::RecoveringGroups::default(),
+            failover: Failover::default(),
             proxy: Proxy::default(),
             pending_calls: rpc::PendingCalls::default(),
             pending_connections: Default::default(),
@@ -187,19 +183,15 @@ impl Replication {
             spare_batches: Default::default(),
             spare_entries: Mutex::default(),
             running_comparison: Default::default(),
-            failover_cleanup: cleanup::FailoverCleanup::default(),
             epochs: Default::default(),
-            silent_nodes: Default::default(),
             deletions: Default::default(),
             leader_balancer: rebalance::LeaderBalancer::default(),
-            settlement_buffer: settle_replay::SettlementBuffer::default(),
 
             apply_barrier: barrier::ApplyBarrier::default(),
             granted_leases: grant::GrantedLeases::default(),
             metadata_lease: renew::MetadataLease::default(),
             gossip: Arc::default(),
             inherited_links: InheritedLinks::default(),
-            pending_resyncs: resync::PendingResyncs::default(),
         }
     }
 

@@ -81,23 +81,31 @@ async fn a_leader_that_ignores_settlements_because_it_stops_confirms_no_barrier(
     let (_dir, broker, queue) = leader_of_a_queue().await;
     let replication = broker.node().replication.clone().unwrap();
     let ack = || {
-        let ticket = replication.buffer_settlement(&queue, &[EntryId(1)], Settlement::Ack);
+        let ticket = replication.failover.buffer_settlement(
+            &replication,
+            &queue,
+            &[EntryId(1)],
+            Settlement::Ack,
+        );
         let mut last = LastSettlements::default();
         last.record(ticket.as_ref().unwrap());
-        replication.mark_settlement_sent(ticket);
+        replication.failover.mark_settlement_sent(ticket);
         last
     };
     let accepted = ack();
     until("a barrier is confirmed", || {
-        !replication.has_buffered_settlements(&accepted)
+        !replication.failover.has_buffered_settlements(&accepted)
     })
     .await;
 
     replication.begin_shutdown();
     let ignored = ack();
-    replication.wait_for_settlements(&ignored).await;
+    replication
+        .failover
+        .wait_for_settlements(&replication, &ignored)
+        .await;
     assert!(
-        replication.has_buffered_settlements(&ignored),
+        replication.failover.has_buffered_settlements(&ignored),
         "the next leader must get it"
     );
     broker.shutdown().await.unwrap();

@@ -29,11 +29,34 @@
 //! `delivery_ages` keeps the acknowledgement deadlines. `cleanup` retries dead letters.
 
 mod active_consumer;
-pub(crate) mod cleanup;
+mod cleanup;
 mod delivery_ages;
 mod fencing;
-pub(super) mod lost_log;
+mod lost_log;
 pub(super) mod lost_results;
 pub(crate) mod resync;
 pub(crate) mod settle_replay;
 pub(super) mod silent_nodes;
+
+use cluster::NodeId;
+
+use super::Replication;
+
+/// What this node keeps to carry deliveries and settlements over to a new leader.
+#[derive(Default)]
+pub(crate) struct Failover {
+    recovering_groups: lost_log::RecoveringGroups,
+    failover_cleanup: cleanup::FailoverCleanup,
+    silent_nodes: silent_nodes::SilentNodes,
+    settlement_buffer: settle_replay::SettlementBuffer,
+    pending_resyncs: resync::PendingResyncs,
+}
+
+impl Failover {
+    /// Resets what this node assumes `node` has received in an earlier session.
+    pub(super) fn repeat_lost_messages(&self, replication: &Replication, node: NodeId) {
+        self.settlement_buffer.on_link_change(node);
+        self.resync_after_reconnect(replication, node);
+        self.failover_cleanup.restart_dead_letter_retries();
+    }
+}

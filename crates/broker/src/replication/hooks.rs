@@ -180,15 +180,16 @@ impl PeerEvents for Replication {
     }
 
     fn consumer_activated(&self, queue: QueueId, consumer: Option<ConsumerId>) {
-        Self::broadcast_active_consumer(self, queue, consumer);
+        self.failover
+            .broadcast_active_consumer(self, queue, consumer);
     }
 
     fn absent_clients(&self, queue: &Queue) -> Option<bool> {
-        Self::absent_clients(self, queue)
+        self.failover.absent_clients(self, queue)
     }
 
     fn holds_for_absent(&self, queue: QueueId) {
-        self.silent_nodes.record_hold(queue);
+        self.failover.record_hold(queue);
     }
 
     fn sends_receipts(&self, channel: ChannelId) -> bool {
@@ -205,6 +206,7 @@ impl PeerEvents for Replication {
     }
 
     fn delivered_no_ack(&self, queue: &Queue, entries: &[EntryId]) {
-        Self::record_no_ack_deliveries(self, queue, entries, Some(self.me()));
+        self.failover
+            .record_no_ack_deliveries(self, queue, entries, Some(self.me()));
     }
 }

@@ -71,14 +71,14 @@ impl Service for Replication {
     fn session_began(&self, node: NodeId) {
         self.record_session_change(node, false);
         self.proxy.with_window(self, node, |window| window.reopen());
-        self.request_resyncs_from(node);
-        self.repeat_lost_messages(node);
+        self.failover.request_resyncs_from(self, node);
+        self.failover.repeat_lost_messages(self, node);
     }
 
     fn session_ended(&self, node: NodeId, has_restarted: bool) {
         self.record_session_change(node, has_restarted);
         self.proxy.invalidate_attachments(self, node);
-        self.settlement_buffer.on_link_change(node);
+        self.failover.on_link_change(node);
         self.proxy.on_session_ended(self, node, has_restarted);
     }
 }
@@ -165,7 +165,8 @@ impl Replication {
                 .attachments()
                 .on_cancelled_by(from, ConsumerId(consumer)),
             Wire::ActiveConsumer { queue, consumer } => {
-                self.on_active_consumer(from, queue, ConsumerId(consumer))
+                self.failover
+                    .on_active_consumer(self, from, queue, ConsumerId(consumer))
             }
             Wire::TimedOut {
                 channel_id: channel,
@@ -198,7 +199,7 @@ impl Replication {
                 self.gossip.link_reset(self, from);
                 if !self.links.supports(from, Capability::Sessions) {
                     self.proxy.invalidate_attachments(self, from);
-                    self.repeat_lost_messages(from);
+                    self.failover.repeat_lost_messages(self, from);
                     self.proxy.give_up_remote_batches(self, from, false);
                 }
             }
@@ -207,7 +208,9 @@ impl Replication {
                 queue,
                 channel_id,
                 ages_ms,
-            } => self.on_delivery_ages(queue, channel_id, ages_ms),
+            } => self
+                .failover
+                .on_delivery_ages(self, queue, channel_id, ages_ms),
             Wire::ReattachGroup { stream } => self
                 .proxy
                 .attachments()
@@ -244,8 +247,8 @@ impl Replication {
                 number,
                 rejected: refused,
             } => self.proxy.on_publish_result(self, number, &refused),
-            Wire::ResyncRequest { group } => self.on_resync_request(from, group),
-            Wire::ResyncDone { group } => self.on_resync_done(from, group),
+            Wire::ResyncRequest { group } => self.failover.on_resync_request(self, from, group),
+            Wire::ResyncDone { group } => self.failover.on_resync_done(self, from, group),
             Wire::ReplaySettlements {
                 queue,
                 entries,
@@ -277,11 +280,11 @@ impl Replication {
             Wire::BarrierRequest {
                 group,
                 barrier: mark,
-            } => self.on_barrier_request(from, group, mark),
+            } => self.failover.on_barrier_request(self, from, group, mark),
             Wire::BarrierCommitted {
                 group,
                 barrier: mark,
-            } => self.settlement_buffer.on_barrier_committed(group, mark),
+            } => self.failover.on_barrier_committed(group, mark),
             Wire::ChannelBlocked { queue, channel_id } => {
                 if let Some(queue) = self.context().queue(queue) {
                     queue.mark_blocked(channel_id);
@@ -394,7 +397,10 @@ impl Replication {
             } => {
                 queue.set_application_reason(channel_state, EntryId(entry), &reason);
             }
-            Wire::WasActive { consumer, .. } => self.on_was_active(queue, ConsumerId(consumer)),
+            Wire::WasActive { consumer, .. } => {
+                self.failover
+                    .on_was_active(self, queue, ConsumerId(consumer))
+            }
             Wire::CancelDelete { .. } => self.end_deletion(queue),
             Wire::Blocked { reports, .. } => {
                 self.proxy.on_blocked_channels(self, queue, from.0, reports)
@@ -404,7 +410,8 @@ impl Replication {
                 channel_number: channel,
                 entries,
                 ..
-            } => self.restore_remote_unacked(
+            } => self.failover.restore_remote_unacked(
+                self,
                 from,
                 queue.id,
                 (channel_state, channel),
@@ -412,13 +419,6 @@ impl Replication {
             ),
             other => debug_assert!(false, "not a message for a leader: {other:?}"),
         }
-    }
-
-    /// Resets what this node assumes `node` has received in an earlier session.
-    fn repeat_lost_messages(&self, node: NodeId) {
-        self.settlement_buffer.on_link_change(node);
-        self.resync_after_reconnect(node);
-        self.failover_cleanup.restart_dead_letter_retries();
     }
 }
 

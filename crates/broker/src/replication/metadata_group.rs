@@ -79,7 +79,9 @@ impl StateMachine for ReplicatedMetadata {
         let (engine, context) = (&replication.engine, replication.context());
         let reconfigures = context.over_all_queues(|| engine.apply_metadata_entry(&entry, waiting));
         replication.require_enabled_features();
-        replication.end_deliveries_of_recovering_groups();
+        replication
+            .failover
+            .end_deliveries_of_recovering_groups(&replication);
         let has_new_groups = replication.group_counts.adopt(&replication.engine);
         // After a start, a replicated log is replayed while the queues are running. Without a
         // checkpoint, a length limit or a TTL that was removed long ago would be applied to them

@@ -214,7 +214,7 @@ impl StateMachine for ReplicatedGroup {
             .engine
             .abandon_batch(self.stream(), &payload, &completions, why, || {
                 self.complete_as_non_member(&replication, &payload);
-                replication.failover_cleanup.restart_dead_letter_retries();
+                replication.failover.restart_dead_letter_retries();
             });
         completions
             .iter()
@@ -300,7 +300,9 @@ impl StateMachine for ReplicatedGroup {
         if let Some(replication) = self.replication()
             && let Some(group) = group_of(self.stream())
         {
-            replication.start_resync(group, &self.resync);
+            replication
+                .failover
+                .start_resync(&replication, group, &self.resync);
         }
     }
 

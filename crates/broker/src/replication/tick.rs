@@ -20,12 +20,12 @@ impl Replication {
     pub(crate) fn tick_cluster(self: &Arc<Self>, is_quiet: bool) {
         self.tick_epochs();
         self.proxy.tick(self);
-        self.respond_to_resyncs();
-        self.tick_resyncs();
-        self.tick_silent_nodes();
+        self.failover.respond_to_resyncs(self);
+        self.failover.tick_resyncs(self);
+        self.failover.tick_silent_nodes(self);
         self.tick_deletions();
-        self.resume_unfenced_groups();
-        self.tick_settlements();
+        self.failover.resume_unfenced_groups(self);
+        self.failover.tick_settlements(self);
         self.tick_comparisons();
         self.release_replayed_batches();
         self.gossip.tick(self);

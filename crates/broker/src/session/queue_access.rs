@@ -153,7 +153,9 @@ impl Node {
     /// Records that `basic.get` has taken a message with `no_ack`, in case the leader changes.
     pub(super) fn record_no_ack_delivery(&self, queue: &Queue, entry: EntryId) {
         if let Some(replication) = &self.replication {
-            replication.record_no_ack_deliveries(queue, &[entry], None);
+            replication
+                .failover
+                .record_no_ack_deliveries(replication, queue, &[entry], None);
         }
     }
 
@@ -175,8 +177,11 @@ impl Node {
             }
         }
         let replication = self.replication.as_deref();
-        let sending =
-            replication.and_then(|replication| replication.buffer_settlement(queue, entries, how));
+        let sending = replication.and_then(|replication| {
+            replication
+                .failover
+                .buffer_settlement(replication, queue, entries, how)
+        });
         if let Some(sending) = &sending {
             last.record(sending);
         }
@@ -186,7 +191,9 @@ impl Node {
                 .engine
                 .settle(queue, channel, entries, how, &mut deferred);
             if let Some(replication) = replication {
-                replication.mark_settlement_sent(sending.filter(|_| is_sent));
+                replication
+                    .failover
+                    .mark_settlement_sent(sending.filter(|_| is_sent));
             }
             self.engine.run_deferred(queue, deferred);
         });
@@ -195,7 +202,10 @@ impl Node {
     /// Waits, with a timeout, until the replicated logs contain all settlements of a channel.
     pub(super) async fn wait_for_settlements(&self, last: &LastSettlements) {
         if let Some(replication) = &self.replication {
-            replication.wait_for_settlements(last).await;
+            replication
+                .failover
+                .wait_for_settlements(replication, last)
+                .await;
         }
     }
 
@@ -208,7 +218,9 @@ impl Node {
         entry: EntryId,
     ) -> bool {
         if let Some(replication) = &self.replication {
-            replication.restart_delivery_time(channel, queue.id, entry);
+            replication
+                .failover
+                .restart_delivery_time(replication, channel, queue.id, entry);
         }
         let channel = channel.id;
         match &self.replication {

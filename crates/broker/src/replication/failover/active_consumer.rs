@@ -12,22 +12,24 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::ConsumerId;
 use cluster::NodeId;
 
+use super::Failover;
 use crate::queue::Queue;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 use crate::replication::rpc::Leader;
 
-impl Replication {
+impl Failover {
     /// Tells all nodes, including this one, which consumer of a queue is active.
     pub(in crate::replication) fn broadcast_active_consumer(
         &self,
+        replication: &Replication,
         queue: QueueId,
         consumer: Option<ConsumerId>,
     ) {
-        self.proxy.attachments().set_active(queue, consumer);
+        replication.proxy.attachments().set_active(queue, consumer);
         let consumer = consumer.map_or(0, |own| own.0);
-        for node in self.other_nodes() {
-            self.send_to(node, &Wire::ActiveConsumer { queue, consumer });
+        for node in replication.other_nodes() {
+            replication.send_to(node, &Wire::ActiveConsumer { queue, consumer });
         }
     }
 
@@ -36,16 +38,18 @@ impl Replication {
     /// and may be about to be replaced. If it stays, it answers the report that follows the reconnect.
     pub(in crate::replication) fn on_active_consumer(
         &self,
+        replication: &Replication,
         from: NodeId,
         queue: QueueId,
         consumer: ConsumerId,
     ) {
-        let leader = self
+        let leader = replication
             .context()
             .queue(queue)
-            .map(|queue| self.queue_leader(&queue));
-        if leader == Some(Leader::Remote(from)) && !self.has_given_up_on(from) {
-            self.proxy
+            .map(|queue| replication.queue_leader(&queue));
+        if leader == Some(Leader::Remote(from)) && !replication.has_given_up_on(from) {
+            replication
+                .proxy
                 .attachments()
                 .set_active(queue, Some(consumer).filter(|own| own.0 != 0));
         }
@@ -55,25 +59,31 @@ impl Replication {
     /// Call before the attach counts as finished, so that the report precedes the end of the resync.
     pub(in crate::replication) fn report_if_active(
         &self,
+        replication: &Replication,
         leader: NodeId,
         queue: &Arc<Queue>,
         consumer: ConsumerId,
     ) {
-        if self.proxy.attachments().active_consumer(queue.id) != Some(consumer) {
+        if replication.proxy.attachments().active_consumer(queue.id) != Some(consumer) {
             return;
         }
-        if leader == self.me() {
-            self.on_was_active(queue, consumer);
+        if leader == replication.me() {
+            self.on_was_active(replication, queue, consumer);
         } else {
             let (queue, consumer) = (queue.id, consumer.0);
-            self.send_to(leader, &Wire::WasActive { queue, consumer });
+            replication.send_to(leader, &Wire::WasActive { queue, consumer });
         }
     }
 
     /// Handles a report about a queue that this node leads.
-    pub(in crate::replication) fn on_was_active(&self, queue: &Arc<Queue>, consumer: ConsumerId) {
-        self.engine.with_queue(queue, |deferred| {
-            queue.restore_active_consumer(self.context(), consumer, deferred)
+    pub(in crate::replication) fn on_was_active(
+        &self,
+        replication: &Replication,
+        queue: &Arc<Queue>,
+        consumer: ConsumerId,
+    ) {
+        replication.engine.with_queue(queue, |deferred| {
+            queue.restore_active_consumer(replication.context(), consumer, deferred)
         });
     }
 }

@@ -10,6 +10,7 @@ use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
+use super::Failover;
 use crate::replication::Replication;
 
 /// When dead letters are retried, in seconds after the last reconnect or lost leader. The later
@@ -28,28 +29,33 @@ pub(in crate::replication) struct FailoverCleanup {
 impl FailoverCleanup {
     /// Restarts the dead-letter retry schedule. Called after a reconnect, and when a leader was
     /// lost with batches of this node.
-    pub(crate) fn restart_dead_letter_retries(&self) {
+    pub(super) fn restart_dead_letter_retries(&self) {
         self.since_change_s.store(0, Ordering::Relaxed);
     }
 }
 
-impl Replication {
+impl Failover {
+    /// See [`FailoverCleanup::restart_dead_letter_retries`].
+    pub(in crate::replication) fn restart_dead_letter_retries(&self) {
+        self.failover_cleanup.restart_dead_letter_retries();
+    }
+
     /// Retries dead letters, deletes orphaned queues and sends queue depths. Called once a second.
-    pub(crate) fn tick_failover_cleanup(&self) {
+    pub(crate) fn tick_failover_cleanup(&self, replication: &Replication) {
         let since_change_s = self
             .failover_cleanup
             .since_change_s
             .fetch_add(1, Ordering::Relaxed)
             + 1;
         if DEAD_LETTER_RETRIES_S.contains(&since_change_s) {
-            self.engine.retry_dead_letters_of(|_| true);
+            replication.engine.retry_dead_letters_of(|_| true);
         }
-        if !self.has_epochs() {
-            self.delete_orphaned_queues();
+        if !replication.has_epochs() {
+            self.delete_orphaned_queues(replication);
         }
-        self.sample_delivery_times();
-        self.end_closed_connections();
-        self.broadcast_depths();
+        self.sample_delivery_times(replication);
+        self.end_closed_connections(replication);
+        replication.broadcast_depths();
     }
 
     /// Deletes the transient queues of nodes that have been unreachable for too long. Only the
@@ -58,14 +64,14 @@ impl Replication {
     /// While such a queue is still bound, every publish that is routed to it is nacked, even if
     /// other queues accept it.
     // rabbitmq: transient and exclusive queues of a node that goes down are deleted
-    fn delete_orphaned_queues(&self) {
-        let decides = self
+    fn delete_orphaned_queues(&self, replication: &Replication) {
+        let decides = replication
             .metadata_group()
             .is_some_and(|group| group.has_quorum_lease());
-        let gone = self
+        let gone = replication
             .other_nodes()
             .into_iter()
-            .filter(|node| decides && self.is_unreachable(*node));
+            .filter(|node| decides && replication.is_unreachable(*node));
         let mut missed_s = self.failover_cleanup.unreachable_s.lock();
         *missed_s = gone
             .map(|node| (node, missed_s.get(&node).map_or(0, |before| before + 1)))
@@ -75,14 +81,14 @@ impl Replication {
             .iter()
             .filter(|(_, for_s)| **for_s > 0 && for_s.is_multiple_of(ORPHANED_AFTER_S))
         {
-            let metadata = self.engine.metadata.read();
+            let metadata = replication.engine.metadata.read();
             let orphans = metadata
                 .queues()
                 .filter(|record| !record.durable && record.home.0 == node.0);
             let orphans = Vec::from_iter(orphans.map(|record| record.id));
             drop(metadata);
             for queue in orphans {
-                drop(self.engine.propose(&MetadataChange::RemoveQueue {
+                drop(replication.engine.propose(&MetadataChange::RemoveQueue {
                     queue,
                     why: QueueDeleteReason::OwnerGone,
                 }));
@@ -92,17 +98,18 @@ impl Replication {
 
     /// Deletes the exclusive queues that have outlived their connections. The deletion at the close
     /// fails without a majority, and a declaration that is retried can be committed after it.
-    fn end_closed_connections(&self) {
-        if !self.metadata_lease.is_up_to_date() {
+    fn end_closed_connections(&self, replication: &Replication) {
+        if !replication.metadata_lease.is_up_to_date() {
             return;
         }
-        let metadata = self.engine.metadata.read();
-        let mut owners = Vec::from_iter(metadata.exclusive_owners(self.engine.node_id()));
+        let metadata = replication.engine.metadata.read();
+        let mut owners = Vec::from_iter(metadata.exclusive_owners(replication.engine.node_id()));
         drop(metadata);
-        owners.retain(|owner| !self.context().connections.contains_key(owner));
+        owners.retain(|owner| !replication.context().connections.contains_key(owner));
         for connection in owners {
             drop(
-                self.engine
+                replication
+                    .engine
                     .propose(&MetadataChange::EndConnection { connection }),
             );
         }

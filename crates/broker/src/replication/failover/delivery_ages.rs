@@ -10,6 +10,7 @@ use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ChannelId, EntryId};
 use cluster::{Capability, NodeId};
 
+use super::Failover;
 use super::resync::{is_in_group, local_channels};
 use crate::client::channel_state::ChannelState;
 use crate::replication::Replication;
@@ -18,11 +19,11 @@ use crate::replication::protocol::Wire;
 /// A younger delivery starts its timeout again.
 const AGE_MIN: Millis = Millis(1_000);
 
-impl Replication {
+impl Failover {
     /// Called once a second.
-    pub(in crate::replication) fn sample_delivery_times(&self) {
-        let now = Millis(self.links.clock_ms());
-        for channel in local_channels(self.context()) {
+    pub(super) fn sample_delivery_times(&self, replication: &Replication) {
+        let now = Millis(replication.links.clock_ms());
+        for channel in local_channels(replication.context()) {
             let deliveries = &mut *channel.deliveries.lock();
             if deliveries.unacked.is_empty() {
                 deliveries.times = None;
@@ -36,6 +37,7 @@ impl Replication {
     /// Notes that a client has restarted the timeout of a delivery.
     pub(crate) fn restart_delivery_time(
         &self,
+        replication: &Replication,
         channel: &ChannelState,
         queue: QueueId,
         entry: EntryId,
@@ -43,17 +45,22 @@ impl Replication {
         let deliveries = &mut *channel.deliveries.lock();
         if let Some(tag) = deliveries.unacked.tag_of(queue, entry) {
             let times = deliveries.times.get_or_insert_default();
-            times.restart(Millis(self.links.clock_ms()), tag);
+            times.restart(Millis(replication.links.clock_ms()), tag);
         }
     }
 
     /// Tells a group's leader the ages of the deliveries that have been reported to it.
-    pub(super) fn report_delivery_ages(&self, group: GroupId, leader: NodeId) {
-        if leader != self.me() && !self.links.supports(leader, Capability::Sessions) {
+    pub(super) fn report_delivery_ages(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+        leader: NodeId,
+    ) {
+        if leader != replication.me() && !replication.links.supports(leader, Capability::Sessions) {
             return;
         }
-        let now = Millis(self.links.clock_ms());
-        for channel in local_channels(self.context()) {
+        let now = Millis(replication.links.clock_ms());
+        for channel in local_channels(replication.context()) {
             let mut by_queue: BTreeMap<QueueId, Vec<(u64, u64)>> = BTreeMap::new();
             let deliveries = channel.deliveries.lock();
             for own in deliveries.outstanding() {
@@ -70,13 +77,13 @@ impl Replication {
                 }
             }
             drop(deliveries);
-            by_queue.retain(|queue, _| is_in_group(self.context(), *queue, group));
+            by_queue.retain(|queue, _| is_in_group(replication.context(), *queue, group));
             for (queue, ages_ms) in by_queue {
                 let channel_id = channel.id;
-                if leader == self.me() {
-                    self.on_delivery_ages(queue, channel_id, ages_ms);
+                if leader == replication.me() {
+                    self.on_delivery_ages(replication, queue, channel_id, ages_ms);
                 } else {
-                    self.send_to(
+                    replication.send_to(
                         leader,
                         &Wire::DeliveryAges {
                             queue,
@@ -91,16 +98,22 @@ impl Replication {
 
     pub(in crate::replication) fn on_delivery_ages(
         &self,
+        replication: &Replication,
         queue: QueueId,
         channel: ChannelId,
         ages_ms: Vec<(u64, u64)>,
     ) {
-        if let Some(queue) = self.proxy.led_queue(self, queue) {
+        if let Some(queue) = replication.proxy.led_queue(replication, queue) {
             let ages = ages_ms
                 .into_iter()
                 .map(|(id, ms)| (EntryId(id), Millis(ms)));
-            self.engine.with_queue(&queue, |deferred| {
-                queue.restore_delivery_times(self.context(), channel, &ages.collect(), deferred)
+            replication.engine.with_queue(&queue, |deferred| {
+                queue.restore_delivery_times(
+                    replication.context(),
+                    channel,
+                    &ages.collect(),
+                    deferred,
+                )
             });
         }
     }

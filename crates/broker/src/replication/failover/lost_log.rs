@@ -13,6 +13,7 @@ use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
 
+use super::Failover;
 use crate::client::channel_state::ChannelState;
 use crate::queue::context::QueueContext;
 use crate::replication::Replication;
@@ -42,10 +43,13 @@ fn close_if_holding(context: &QueueContext, channel: &ChannelState, group: Group
     }
 }
 
-impl Replication {
+impl Failover {
     /// Handles the groups whose recovery has begun since the last call.
-    pub(in crate::replication) fn end_deliveries_of_recovering_groups(&self) {
-        let now = self
+    pub(in crate::replication) fn end_deliveries_of_recovering_groups(
+        &self,
+        replication: &Replication,
+    ) {
+        let now = replication
             .engine
             .metadata
             .read()
@@ -54,12 +58,12 @@ impl Replication {
             .clone();
         let before = std::mem::replace(&mut *self.recovering_groups.0.lock(), now.clone());
         for group in now.difference(&before).copied() {
-            for channel in local_channels(self.context()) {
-                close_if_holding(self.context(), &channel, group);
+            for channel in local_channels(replication.context()) {
+                close_if_holding(replication.context(), &channel, group);
             }
             self.settlement_buffer.discard(group);
-            self.proxy.remove_unsent_settlements(|settle| {
-                is_in_group(self.context(), settle.queue, group)
+            replication.proxy.remove_unsent_settlements(|settle| {
+                is_in_group(replication.context(), settle.queue, group)
             });
         }
     }

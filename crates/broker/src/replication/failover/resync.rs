@@ -5,7 +5,7 @@
 //! under the previous leader from being delivered again. The parent module describes the whole
 //! protocol.
 //!
-//! The leader calls [`Replication::start_resync`]. Each node, including the leader itself, responds
+//! The leader calls [`Failover::start_resync`]. Each node, including the leader itself, responds
 //! in `respond_to_resyncs` once its consumers are attached to the new leader. The leader waits at
 //! most [`RESYNC_TIMEOUT`] for a response. A node that has not responded is *absent*, until it does or
 //! its epoch ends.
@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
+use super::Failover;
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
 use crate::engine::{Engine, node_of_id};
@@ -207,7 +208,7 @@ pub(in crate::replication) fn detach_if_closed(
     engine.run_deferred(queue, deferred);
 }
 
-impl Replication {
+impl Failover {
     /// Schedules a full response to this leader, which may have missed everything that was sent so
     /// far.
     fn schedule_resync_response(&self, group: GroupId, leader: NodeId) {
@@ -218,31 +219,42 @@ impl Replication {
     }
 
     /// Returns how often this node has stepped down as the leader of the group.
-    pub(super) fn step_downs(&self, group: GroupId) -> u64 {
-        self.group(group).map_or(0, |group| {
+    pub(super) fn step_downs(&self, replication: &Replication, group: GroupId) -> u64 {
+        replication.group(group).map_or(0, |group| {
             group.machine().resync().step_downs.load(Ordering::Acquire)
         })
     }
 
     /// Starts the resync of a group that this node has just begun to lead.
-    pub(crate) fn start_resync(&self, group: GroupId, resync: &Resync) {
-        self.gossip.stats.request_full_scan();
-        let (others, me) = (self.other_nodes(), self.me());
+    pub(in crate::replication) fn start_resync(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+        resync: &Resync,
+    ) {
+        replication.gossip.stats.request_full_scan();
+        let (others, me) = (replication.other_nodes(), replication.me());
         let reachable = others
             .iter()
             .copied()
-            .filter(|node| self.links.is_up(*node));
+            .filter(|node| replication.links.is_up(*node));
         *resync.absent.lock() = others.iter().map(|node| (*node, None)).collect();
         resync.begin(reachable.chain([me]).collect());
         for node in others {
-            self.request_resync(group, resync, node);
+            self.request_resync(replication, group, resync, node);
         }
         // The caller holds locks, so this node's own response is left to the next tick.
         self.schedule_resync_response(group, me);
     }
 
-    fn request_resync(&self, group: GroupId, resync: &Resync, node: NodeId) {
-        if self.send_unreliably(node, &Wire::ResyncRequest { group })
+    fn request_resync(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+        resync: &Resync,
+        node: NodeId,
+    ) {
+        if replication.send_unreliably(node, &Wire::ResyncRequest { group })
             && let Some(requested_at) = resync.absent.lock().get_mut(&node)
         {
             *requested_at = Some(Instant::now());
@@ -250,47 +262,61 @@ impl Replication {
     }
 
     /// Forgets the absent nodes whose clients are gone, and asks the others again.
-    fn review_absent(&self, group: GroupId) {
-        let Some(own) = self.group(group) else { return };
+    fn review_absent(&self, replication: &Replication, group: GroupId) {
+        let Some(own) = replication.group(group) else {
+            return;
+        };
         let resync = own.machine().resync();
         let absent = resync.absent.lock().clone();
         for (node, requested_at) in absent {
-            let is_member = self.nodes.address(node).is_some();
-            if !self.has_epochs()
+            let is_member = replication.nodes.address(node).is_some();
+            if !replication.has_epochs()
                 || !is_member
-                || self.is_refusing(node)
-                || self.epoch_of(node).has_ended
+                || replication.is_refusing(node)
+                || replication.epoch_of(node).has_ended
             {
                 resync.absent.lock().remove(&node);
             } else if requested_at.is_none_or(|at| at.elapsed() >= REQUEST_INTERVAL)
-                && self.links.is_connected(node)
+                && replication.links.is_connected(node)
                 && own.has_quorum_lease()
             {
                 resync.wait_also_for(node);
-                self.request_resync(group, resync, node);
+                self.request_resync(replication, group, resync, node);
             }
         }
     }
 
     /// Sends a resync request for every group that this node leads to a node whose session has
     /// begun. That node may have missed the election, and so cannot tell that it has to respond.
-    pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
-        for group in GroupId::up_to(self.engine.group_count) {
+    pub(in crate::replication) fn request_resyncs_from(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+    ) {
+        for group in GroupId::up_to(replication.engine.group_count) {
             // The request of a replaced leader would cancel the response to its successor.
-            if let Some(own) = self.group(group).filter(|own| own.has_quorum_lease()) {
+            if let Some(own) = replication
+                .group(group)
+                .filter(|own| own.has_quorum_lease())
+            {
                 own.machine().resync().wait_also_for(node);
-                self.request_resync(group, own.machine().resync(), node);
+                self.request_resync(replication, group, own.machine().resync(), node);
             }
         }
     }
 
     /// Handles a resync request from the leader of a group.
-    pub(in crate::replication) fn on_resync_request(&self, leader: NodeId, group: GroupId) {
+    pub(in crate::replication) fn on_resync_request(
+        &self,
+        replication: &Replication,
+        leader: NodeId,
+        group: GroupId,
+    ) {
         // A response for a group that does not exist would stay pending forever.
-        if (1..=self.engine.group_count).contains(&group.0) {
+        if (1..=replication.engine.group_count).contains(&group.0) {
             self.schedule_resync_response(group, leader);
         }
-        if let Some(this) = self.weak_self.upgrade() {
+        if let Some(this) = replication.weak_self.upgrade() {
             this.proxy.tick_attachments(&this);
         }
     }
@@ -298,9 +324,9 @@ impl Replication {
     /// Schedules a full resync response for every group that `node` leads, at the start of a
     /// session. Messages of the previous one may have been lost, and `node` has requeued the
     /// unacknowledged deliveries of this node's clients.
-    pub(in crate::replication) fn resync_after_reconnect(&self, node: NodeId) {
-        for group in GroupId::up_to(self.engine.group_count)
-            .filter(|group| self.group_leader(*group) == Some(node))
+    pub(super) fn resync_after_reconnect(&self, replication: &Replication, node: NodeId) {
+        for group in GroupId::up_to(replication.engine.group_count)
+            .filter(|group| self.group_leader(replication, *group) == Some(node))
         {
             self.schedule_resync_response(group, node);
         }
@@ -308,11 +334,11 @@ impl Replication {
 
     /// Advances the pending resync responses. A response is completed once all consumers of the
     /// group's queues are attached to its leader.
-    pub(in crate::replication) fn respond_to_resyncs(&self) {
+    pub(in crate::replication) fn respond_to_resyncs(&self, replication: &Replication) {
         let pending = self.pending_resyncs.0.lock().clone();
         for (group, (leader, begun)) in pending {
             // The request may be from a leader that this node's Raft member does not know yet.
-            if self.group_leader(group) != Some(leader) {
+            if self.group_leader(replication, group) != Some(leader) {
                 continue;
             }
             if !begun {
@@ -321,21 +347,21 @@ impl Replication {
                 self.settlement_buffer.reset(group);
                 // Unsent acks and discards are also in the settlement buffer, which is replayed
                 // below.
-                self.proxy.remove_unsent_settlements(|settle| {
+                replication.proxy.remove_unsent_settlements(|settle| {
                     !matches!(settle.how, Settlement::Requeue(_))
-                        && is_in_group(self.context(), settle.queue, group)
+                        && is_in_group(replication.context(), settle.queue, group)
                 });
-                self.replay_settlements(group, leader);
+                self.replay_settlements(replication, group, leader);
             }
-            let is_attached = self.is_group_attached(group, leader);
+            let is_attached = self.is_group_attached(replication, group, leader);
             // Report again at the end, for a consumer that was cancelled before it was reattached.
             if !begun || is_attached {
-                self.report_unacked(group, leader);
+                self.report_unacked(replication, group, leader);
             }
             if is_attached {
                 // No consumer accepts deliveries from the previous leader any more. Replay the
                 // settlements that were added in the meantime.
-                self.replay_settlements(group, leader);
+                self.replay_settlements(replication, group, leader);
             }
             let mut pending = self.pending_resyncs.0.lock();
             match pending.get_mut(&group) {
@@ -347,58 +373,68 @@ impl Replication {
                 _ => continue,
             }
             drop(pending);
-            self.report_delivery_ages(group, leader);
-            if leader == self.me() {
-                self.on_resync_done(leader, group)
+            self.report_delivery_ages(replication, group, leader);
+            if leader == replication.me() {
+                self.on_resync_done(replication, leader, group)
             } else {
-                self.send_to(leader, &Wire::ResyncDone { group });
+                replication.send_to(leader, &Wire::ResyncDone { group });
             }
         }
     }
 
     /// Returns the leader of a group. This node counts as the leader only once its state machine
     /// has begun to lead.
-    pub(in crate::replication) fn group_leader(&self, group: GroupId) -> Option<NodeId> {
-        let own = self.group(group)?;
+    pub(in crate::replication) fn group_leader(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+    ) -> Option<NodeId> {
+        let own = replication.group(group)?;
         if own.is_leading() {
-            Some(self.me())
+            Some(replication.me())
         } else {
-            own.leader().filter(|leader| *leader != self.me())
+            own.leader().filter(|leader| *leader != replication.me())
         }
     }
 
     /// Sends a leader the buffered settlements that have not been sent to it.
-    pub(in crate::replication) fn replay_settlements(&self, group: GroupId, leader: NodeId) {
+    pub(in crate::replication) fn replay_settlements(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+        leader: NodeId,
+    ) {
         for (queue, entries, counts, how) in self.settlement_buffer.take_unsent(group, leader) {
             if let Settlement::Requeue(cause) = how {
-                self.replay_requeues(leader, queue, &entries, counts, cause);
+                self.replay_requeues(replication, leader, queue, &entries, counts, cause);
                 continue;
             }
-            if leader == self.me() {
-                apply_replayed_settlements(&self.engine, Some(leader), queue, &entries, how);
+            if leader == replication.me() {
+                apply_replayed_settlements(&replication.engine, Some(leader), queue, &entries, how);
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
-            let how = self.wire_settlement(leader, how);
+            let how = replication.wire_settlement(leader, how);
             let settled = Wire::ReplaySettlements {
                 queue,
                 entries,
                 how,
             };
-            self.send_to(leader, &settled);
+            replication.send_to(leader, &settled);
         }
     }
 
     fn replay_requeues(
         &self,
+        replication: &Replication,
         leader: NodeId,
         queue: QueueId,
         entries: &[EntryId],
         acquired_counts: Vec<u32>,
         cause: ReturnCause,
     ) {
-        if leader == self.me() {
-            apply_replayed_requeues(&self.engine, queue, entries, &acquired_counts, cause);
+        if leader == replication.me() {
+            apply_replayed_requeues(&replication.engine, queue, entries, &acquired_counts, cause);
         } else {
             let requeues = Wire::ReplayRequeues {
                 queue,
@@ -406,35 +442,35 @@ impl Replication {
                 acquired_counts,
                 cause: WireCause::of(cause),
             };
-            self.send_to(leader, &requeues);
+            replication.send_to(leader, &requeues);
         }
     }
 
     /// Reports the unacknowledged deliveries that no reattached consumer covers: those from
     /// `basic.get` and those of cancelled consumers.
-    fn report_unacked(&self, group: GroupId, leader: NodeId) {
-        for channel in local_channels(self.context()) {
+    fn report_unacked(&self, replication: &Replication, group: GroupId, leader: NodeId) {
+        for channel in local_channels(replication.context()) {
             let deliveries = channel.deliveries.lock();
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
                 if own
                     .consumer
-                    .is_none_or(|id| !self.proxy.attachments().contains(id))
+                    .is_none_or(|id| !replication.proxy.attachments().contains(id))
                 {
                     loose.entry(own.queue).or_default().push(own.entry);
                 }
             }
             loose.retain(|queue, _| {
                 // The leader of a stream knows nothing of its deliveries.
-                let queue = self
+                let queue = replication
                     .context()
                     .queue(*queue)
                     .filter(|queue| !queue.is_stream());
                 queue.is_some_and(|queue| queue.driver == QueueDriver::Replicated(group))
             });
-            if leader == self.me() {
+            if leader == replication.me() {
                 drop(deliveries);
-                restore_local_unacked(&self.engine, &channel, &loose);
+                restore_local_unacked(&replication.engine, &channel, &loose);
                 continue;
             }
             // Send under the lock, so that if the channel closes, its detach message follows this
@@ -446,50 +482,64 @@ impl Replication {
                     channel_number: channel.number,
                     entries: entries.iter().map(|entry| entry.0).collect(),
                 };
-                self.send_to(leader, &unacked);
-                self.proxy.send_channel_client(self, leader, &channel);
+                replication.send_to(leader, &unacked);
+                replication
+                    .proxy
+                    .send_channel_client(replication, leader, &channel);
             }
         }
     }
 
     /// Returns whether all consumers of the group's queues are attached to this leader, and no
     /// settlements for those queues are unsent.
-    fn is_group_attached(&self, group: GroupId, leader: NodeId) -> bool {
-        let mut own = self.proxy.attachments().iter();
+    fn is_group_attached(&self, replication: &Replication, group: GroupId, leader: NodeId) -> bool {
+        let mut own = replication.proxy.attachments().iter();
         own.all(|own| {
             own.queue.driver != QueueDriver::Replicated(group) || own.is_attached_to(leader)
-        }) && !self
+        }) && !replication
             .proxy
-            .has_unsent_settlements(|queue| is_in_group(self.context(), queue, group))
+            .has_unsent_settlements(|queue| is_in_group(replication.context(), queue, group))
     }
 
     /// Handles a node's message that its resync response is complete.
-    pub(in crate::replication) fn on_resync_done(&self, from: NodeId, group: GroupId) {
-        if let Some(own) = self.group(group) {
+    pub(in crate::replication) fn on_resync_done(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        group: GroupId,
+    ) {
+        if let Some(own) = replication.group(group) {
             own.machine().resync().absent.lock().remove(&from);
         }
-        self.advance_resync(group, |node| node == from);
+        self.advance_resync(replication, group, |node| node == from);
     }
 
     /// Stops waiting for nodes that are unreachable or have not responded in time. Called on each
     /// tick.
-    pub(in crate::replication) fn tick_resyncs(&self) {
-        let me = self.me();
-        for group in GroupId::up_to(self.engine.group_count) {
-            self.advance_resync(group, |node| node != me && !self.links.is_up(node));
+    pub(in crate::replication) fn tick_resyncs(&self, replication: &Replication) {
+        let me = replication.me();
+        for group in GroupId::up_to(replication.engine.group_count) {
+            self.advance_resync(replication, group, |node| {
+                node != me && !replication.links.is_up(node)
+            });
         }
     }
 
-    fn advance_resync(&self, group: GroupId, is_done: impl Fn(NodeId) -> bool) {
-        self.review_absent(group);
-        let own = self.group(group);
+    fn advance_resync(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+        is_done: impl Fn(NodeId) -> bool,
+    ) {
+        self.review_absent(replication, group);
+        let own = replication.group(group);
         let Some(unresponsive) =
             own.and_then(|own| own.machine().resync().stop_waiting_for(is_done))
         else {
             return;
         };
-        let this = self.weak_self.clone();
-        self.with_queues_in_background(group, move |engine, queues| {
+        let this = replication.weak_self.clone();
+        self.with_queues_in_background(replication, group, move |engine, queues| {
             if !unresponsive.is_empty() && !queues.is_empty() {
                 let nodes: Vec<u64> = unresponsive.iter().map(|node| node.0).collect();
                 tracing::warn!(
@@ -509,10 +559,14 @@ impl Replication {
     /// caller is the tick or a link, and the node loses its leases if either stalls.
     pub(super) fn with_queues_in_background(
         &self,
+        replication: &Replication,
         group: GroupId,
         work: impl FnOnce(&Engine, &[Arc<Queue>]) + Send + 'static,
     ) {
-        let (engine, count) = (self.engine.clone(), self.context().queues.len() as u64);
+        let (engine, count) = (
+            replication.engine.clone(),
+            replication.context().queues.len() as u64,
+        );
         offload::in_background(Handle::try_current().ok().as_ref(), count, move || {
             work(&engine, &engine.queues_of(stream_of(group)));
         });
@@ -521,18 +575,20 @@ impl Replication {
     /// Marks these messages as unacknowledged deliveries of a channel on another node.
     pub(in crate::replication) fn restore_remote_unacked(
         &self,
+        replication: &Replication,
         from: NodeId,
         queue: QueueId,
         (channel_state, channel): (ChannelId, u16),
         entries: &[EntryId],
     ) {
         let (queue, remote_channel) = (
-            self.context().queue(queue),
-            self.proxy
-                .remote_channel(self, from, channel_state, channel),
+            replication.context().queue(queue),
+            replication
+                .proxy
+                .remote_channel(replication, from, channel_state, channel),
         );
         if let Some(queue) = queue {
-            queue.reserve_entries(self.context(), &remote_channel, entries);
+            queue.reserve_entries(replication.context(), &remote_channel, entries);
         }
     }
 }

@@ -29,6 +29,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
+use super::Failover;
 use crate::log::COMMIT_POLL_INTERVAL;
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::queue::{Queue, QueueDriver};
@@ -201,7 +202,7 @@ impl SettlementBuffer {
     /// Marks the runs that were sent to `node` as unsent, because its link has broken or come up.
     /// This must not depend on which groups the node is known to lead: a node that is not a member
     /// of a group forgets its leader during a partition.
-    pub(in crate::replication) fn on_link_change(&self, node: NodeId) {
+    pub(super) fn on_link_change(&self, node: NodeId) {
         self.link_changes.fetch_add(1, Ordering::AcqRel);
         for mut own in self.groups.iter_mut() {
             if own.runs.iter().any(|run| run.sent_to == Some(node)) {
@@ -266,7 +267,7 @@ impl SettlementBuffer {
     }
 
     /// Drops the runs that a committed barrier covers.
-    pub(in crate::replication) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
+    pub(super) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
         let Some(mut own) = self.groups.get_mut(&group) else {
             return;
         };
@@ -321,7 +322,7 @@ impl SettlementBuffer {
 
     /// Buffers a requeue that has been sent to `leader`, if any, until it is committed.
     /// `deliveries` are its entries and their acquired counts.
-    pub(in crate::replication) fn push_requeue(
+    pub(super) fn push_requeue(
         &self,
         queue: &Queue,
         deliveries: (&[EntryId], &[u32]),
@@ -335,11 +336,35 @@ impl SettlementBuffer {
     }
 }
 
-impl Replication {
+impl Failover {
+    /// See [`SettlementBuffer::on_link_change`].
+    pub(in crate::replication) fn on_link_change(&self, node: NodeId) {
+        self.settlement_buffer.on_link_change(node);
+    }
+
+    /// See [`SettlementBuffer::on_barrier_committed`].
+    pub(in crate::replication) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
+        self.settlement_buffer
+            .on_barrier_committed(group, barrier_id);
+    }
+
+    /// See [`SettlementBuffer::push_requeue`].
+    pub(in crate::replication) fn push_requeue(
+        &self,
+        queue: &Queue,
+        deliveries: (&[EntryId], &[u32]),
+        how: Settlement,
+        leader: Option<NodeId>,
+    ) {
+        self.settlement_buffer
+            .push_requeue(queue, deliveries, how, leader);
+    }
+
     /// Buffers a client's settlement until it is committed. Call before the settlement is passed to
     /// the queue. Returns `None` if it does not need to be buffered.
     pub(crate) fn buffer_settlement(
         &self,
+        replication: &Replication,
         queue: &Queue,
         entries: &[EntryId],
         how: Settlement,
@@ -351,7 +376,7 @@ impl Replication {
             (QueueDriver::Replicated(group), _) => {
                 let buffer = &self.settlement_buffer;
                 let seq = buffer.push(group, queue.id, (entries, &[]), how);
-                Some(buffer.ticket(group, seq, self.group_leader(group)))
+                Some(buffer.ticket(group, seq, self.group_leader(replication, group)))
             }
         }
     }
@@ -371,11 +396,13 @@ impl Replication {
     /// cannot miss them.
     pub(crate) fn record_no_ack_deliveries(
         &self,
+        replication: &Replication,
         queue: &Queue,
         entries: &[EntryId],
         by: Option<NodeId>,
     ) {
-        if let Some(sending) = self.buffer_settlement(queue, entries, Settlement::Ack) {
+        if let Some(sending) = self.buffer_settlement(replication, queue, entries, Settlement::Ack)
+        {
             self.mark_settlement_sent(Some(SettlementTicket {
                 leader: by,
                 ..sending
@@ -392,38 +419,42 @@ impl Replication {
     }
 
     /// Waits until all settlements of a channel are committed, for at most [`CLOSE_TIMEOUT`].
-    pub(crate) async fn wait_for_settlements(&self, last: &LastSettlements) {
+    pub(crate) async fn wait_for_settlements(
+        &self,
+        replication: &Replication,
+        last: &LastSettlements,
+    ) {
         let end = Instant::now() + CLOSE_TIMEOUT;
         while self.has_buffered_settlements(last) && Instant::now() < end {
             self.settlement_buffer.make_barriers_due(last);
-            self.tick_settlements();
+            self.tick_settlements(replication);
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
     }
 
     /// Requests barriers from the leaders, and replays the settlements that they have not received.
     /// Called on each tick.
-    pub(in crate::replication) fn tick_settlements(&self) {
+    pub(in crate::replication) fn tick_settlements(&self, replication: &Replication) {
         let Some(_alone) = self.settlement_buffer.send_lock.try_lock() else {
             return;
         };
         let leader_of = |group| {
-            let leader = self.group_leader(group)?;
-            let has_unsent = self
+            let leader = self.group_leader(replication, group)?;
+            let has_unsent = replication
                 .proxy
-                .has_unsent_settlements(|queue| is_in_group(self.context(), queue, group));
-            (!has_unsent && !self.is_unreachable(leader)).then_some(leader)
+                .has_unsent_settlements(|queue| is_in_group(replication.context(), queue, group));
+            (!has_unsent && !replication.is_unreachable(leader)).then_some(leader)
         };
         for (group, leader, due) in self
             .settlement_buffer
             .next_actions(Instant::now(), leader_of)
         {
             match due {
-                ReplayAction::Replay => self.replay_settlements(group, leader),
-                ReplayAction::RequestBarrier(barrier_id) if leader == self.me() => {
-                    self.on_barrier_request(leader, group, barrier_id)
+                ReplayAction::Replay => self.replay_settlements(replication, group, leader),
+                ReplayAction::RequestBarrier(barrier_id) if leader == replication.me() => {
+                    self.on_barrier_request(replication, leader, group, barrier_id)
                 }
-                ReplayAction::RequestBarrier(barrier_id) => drop(self.send_to(
+                ReplayAction::RequestBarrier(barrier_id) => drop(replication.send_to(
                     leader,
                     &Wire::BarrierRequest {
                         group,
@@ -438,42 +469,52 @@ impl Replication {
     /// the group so far are committed.
     pub(in crate::replication) fn on_barrier_request(
         &self,
+        replication: &Replication,
         from: NodeId,
         group: GroupId,
         barrier_id: u64,
     ) {
-        if self.group_leader(group) != Some(self.me())
-            || self.is_shutting_down.load(Ordering::Acquire)
+        if self.group_leader(replication, group) != Some(replication.me())
+            || replication.is_shutting_down.load(Ordering::Acquire)
         {
             // The settlements before the barrier were not accepted either. The next leader collects
             // them in its resync.
             return;
         }
         let receipt = BarrierReceipt {
-            replication: self.weak_self.clone(),
+            replication: replication.weak_self.clone(),
             from,
             group,
             barrier: barrier_id,
-            step_downs: self.step_downs(group),
+            step_downs: self.step_downs(replication, group),
         };
         let completion = Completion::Peer(Arc::new(receipt), 0);
-        self.context()
-            .groups
-            .buffer_barrier(group, &self.context().write_backlog, completion);
+        replication.context().groups.buffer_barrier(
+            group,
+            &replication.context().write_backlog,
+            completion,
+        );
     }
 
     /// Confirms a committed barrier to the node that requested it. Does nothing if this node has
     /// stepped down since the request, because settlements before the barrier may then have been
     /// lost.
-    fn confirm_barrier(&self, from: NodeId, group: GroupId, barrier_id: u64, step_downs: u64) {
-        if self.step_downs(group) != step_downs {
+    fn confirm_barrier(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        group: GroupId,
+        barrier_id: u64,
+        step_downs: u64,
+    ) {
+        if self.step_downs(replication, group) != step_downs {
             return;
         }
-        if from == self.me() {
+        if from == replication.me() {
             self.settlement_buffer
                 .on_barrier_committed(group, barrier_id)
         } else {
-            self.send_to(
+            replication.send_to(
                 from,
                 &Wire::BarrierCommitted {
                     group,
@@ -499,7 +540,13 @@ impl PeerReceipt for BarrierReceipt {
         if outcome == PublishOutcome::Stored
             && let Some(replication) = self.replication.upgrade()
         {
-            replication.confirm_barrier(self.from, self.group, self.barrier, self.step_downs);
+            replication.failover.confirm_barrier(
+                &replication,
+                self.from,
+                self.group,
+                self.barrier,
+                self.step_downs,
+            );
         }
     }
 }

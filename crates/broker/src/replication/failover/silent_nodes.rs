@@ -15,6 +15,7 @@ use cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Failover;
 use crate::engine::node_of_id;
 use crate::queue::Queue;
 use crate::replication::Replication;
@@ -33,70 +34,83 @@ pub(in crate::replication) struct SilentNodes {
 }
 
 impl SilentNodes {
-    pub(in crate::replication) fn record_hold(&self, queue: QueueId) {
+    pub(super) fn record_hold(&self, queue: QueueId) {
         self.holds.lock().insert(queue, Instant::now());
     }
 }
 
-impl Replication {
+impl Failover {
+    pub(in crate::replication) fn record_hold(&self, queue: QueueId) {
+        self.silent_nodes.record_hold(queue);
+    }
+
     /// Returns `None` unless nodes are absent from the resync of this queue. Otherwise returns whether
     /// its single active consumer is on one of them.
-    pub(in crate::replication) fn absent_clients(&self, queue: &Queue) -> Option<bool> {
-        let absent = self
+    pub(in crate::replication) fn absent_clients(
+        &self,
+        replication: &Replication,
+        queue: &Queue,
+    ) -> Option<bool> {
+        let absent = replication
             .group(queue.driver.group()?)?
             .machine()
             .resync()
             .absent();
-        let active = self.proxy.attachments().active_consumer(queue.id);
+        let active = replication.proxy.attachments().active_consumer(queue.id);
         (!absent.is_empty()).then(|| active.is_some_and(|own| absent.contains(&node_of_id(own.0))))
     }
 
-    fn disconnected_timeout(&self, queue: &Queue) -> Duration {
-        let settings = self.engine.settings_of(queue);
+    fn disconnected_timeout(&self, replication: &Replication, queue: &Queue) -> Duration {
+        let settings = replication.engine.settings_of(queue);
         Duration::from_millis(settings.consumer_disconnected_timeout_ms)
     }
 
     /// Releases what queues keep for absent nodes, where that is due.
-    pub(in crate::replication) fn release_absent_holds(&self) {
+    fn release_absent_holds(&self, replication: &Replication) {
         let holds = self.silent_nodes.holds.lock().clone();
         for (id, since) in holds {
-            let queue = self.context().queue(id);
+            let queue = replication.context().queue(id);
             let goes_on = queue.as_ref().is_some_and(|queue| {
-                self.absent_clients(queue).is_some()
-                    && since.elapsed() < self.disconnected_timeout(queue)
+                self.absent_clients(replication, queue).is_some()
+                    && since.elapsed() < self.disconnected_timeout(replication, queue)
             });
             if goes_on {
                 continue;
             }
             self.silent_nodes.holds.lock().remove(&id);
             if let Some(queue) = queue {
-                self.engine.with_queue(&queue, |deferred| {
-                    queue.release_absent(self.context(), deferred)
+                replication.engine.with_queue(&queue, |deferred| {
+                    queue.release_absent(replication.context(), deferred)
                 });
             }
         }
     }
 
     /// Called on each tick.
-    pub(in crate::replication) fn tick_silent_nodes(&self) {
-        self.release_absent_holds();
+    pub(in crate::replication) fn tick_silent_nodes(&self, replication: &Replication) {
+        self.release_absent_holds(replication);
         let mut paused = std::mem::take(&mut *self.silent_nodes.paused.lock());
-        paused.retain(|node, _| self.links.has_session(*node) && !self.silent_for(*node).is_zero());
-        for node in self.other_nodes() {
-            let silence = self.silent_for(node);
-            if silence < PAUSE_AFTER || !self.has_epochs() || !self.links.has_session(node) {
+        paused.retain(|node, _| {
+            replication.links.has_session(*node) && !replication.silent_for(*node).is_zero()
+        });
+        for node in replication.other_nodes() {
+            let silence = replication.silent_for(node);
+            if silence < PAUSE_AFTER
+                || !replication.has_epochs()
+                || !replication.links.has_session(node)
+            {
                 continue;
             }
             let queues = paused
                 .entry(node)
-                .or_insert_with(|| self.pause_consumers_of(node));
+                .or_insert_with(|| self.pause_consumers_of(replication, node));
             queues.retain(|id| {
-                let Some(queue) = self.context().queue(*id) else {
+                let Some(queue) = replication.context().queue(*id) else {
                     return false;
                 };
-                let is_due = silence >= self.disconnected_timeout(&queue);
+                let is_due = silence >= self.disconnected_timeout(replication, &queue);
                 if is_due {
-                    self.requeue_deliveries_of(node, &queue);
+                    self.requeue_deliveries_of(replication, node, &queue);
                 }
                 !is_due
             });
@@ -106,10 +120,11 @@ impl Replication {
 
     /// Pauses a node's consumers until it is connected again. Returns the replicated queues that have
     /// its channels.
-    fn pause_consumers_of(&self, node: NodeId) -> Vec<QueueId> {
+    fn pause_consumers_of(&self, replication: &Replication, node: NodeId) -> Vec<QueueId> {
         let mut replicated = Vec::new();
-        self.proxy
-            .for_each_queue_of(&self.engine, node, |queue, channels| {
+        replication
+            .proxy
+            .for_each_queue_of(&replication.engine, node, |queue, channels| {
                 channels
                     .iter()
                     .for_each(|channel| queue.pause_for_link(*channel));
@@ -118,13 +133,18 @@ impl Replication {
         replicated
     }
 
-    fn requeue_deliveries_of(&self, node: NodeId, queue: &Arc<Queue>) {
+    fn requeue_deliveries_of(&self, replication: &Replication, node: NodeId, queue: &Arc<Queue>) {
         let is_of_node = |channel: ChannelId| node_of_id(channel.0) == node;
         for channel in queue.channels_where(is_of_node) {
-            self.engine.with_queue(queue, |deferred| {
-                queue.detach(self.context(), channel, ReturnCause::NodeDown, deferred)
+            replication.engine.with_queue(queue, |deferred| {
+                queue.detach(
+                    replication.context(),
+                    channel,
+                    ReturnCause::NodeDown,
+                    deferred,
+                )
             });
         }
-        self.send_to(node, &Wire::ReattachQueue { queue: queue.id });
+        replication.send_to(node, &Wire::ReattachQueue { queue: queue.id });
     }
 }

@@ -112,7 +112,8 @@ impl Replication {
         let is_unusual = size != self.effective_group_size(None);
         let led = spare.clone().filter(|index| {
             let group = GroupId::from_index(*index);
-            self.group_leader(group)
+            self.failover
+                .group_leader(self, group)
                 .is_some_and(|leader| !self.is_unreachable(leader))
                 && self.has_majority_in(group)
         });

@@ -53,7 +53,7 @@ impl Replication {
     /// Returns the members of a group as its leader has committed them. Returns `None` while there
     /// is no leader or a change is uncommitted.
     pub(crate) async fn committed_members(&self, group: GroupId) -> Option<Vec<NodeId>> {
-        let (own, leader) = (self.group(group)?, self.group_leader(group)?);
+        let (own, leader) = (self.group(group)?, self.failover.group_leader(self, group)?);
         if leader == self.me() {
             return own.committed_members();
         }

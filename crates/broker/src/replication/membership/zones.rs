@@ -83,7 +83,7 @@ fn next_move(this: &Replication) -> Option<ReplicaMove> {
     let current = Placement::from_iter((1..).map(GroupId).zip(members));
     let may_change = |group: GroupId, node: NodeId| {
         if current[&group].contains(&node) {
-            this.group_leader(group) != Some(node)
+            this.failover.group_leader(this, group) != Some(node)
         } else {
             roster.may_auto_add(group, node)
         }

@@ -520,9 +520,11 @@ impl Proxy {
             }
         }
         if let Some(group) = queue.driver.group()
-            && let Some(leader) = replication.group_leader(group)
+            && let Some(leader) = replication.failover.group_leader(replication, group)
         {
-            replication.replay_settlements(group, leader);
+            replication
+                .failover
+                .replay_settlements(replication, group, leader);
         }
     }
 
@@ -582,7 +584,12 @@ impl Proxy {
             message,
         };
         if is_settled {
-            replication.record_no_ack_deliveries(&queue, &[entry], Some(from));
+            replication.failover.record_no_ack_deliveries(
+                replication,
+                &queue,
+                &[entry],
+                Some(from),
+            );
         } else if no_ack {
             self.receipts.add(&queue, channel.id, entry);
         }

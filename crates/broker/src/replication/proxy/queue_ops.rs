@@ -330,7 +330,9 @@ impl Proxy {
             } else if self.uses_receipts(replication, *leader) {
                 self.send_receipt(replication, queue, channel.id, &[entry]);
             } else {
-                replication.record_no_ack_deliveries(queue, &[entry], None);
+                replication
+                    .failover
+                    .record_no_ack_deliveries(replication, queue, &[entry], None);
             }
         }
         Ok(match response.map(|(_, response)| response) {

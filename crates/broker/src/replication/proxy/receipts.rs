@@ -68,8 +68,15 @@ impl Proxy {
         channel: ChannelId,
         entries: &[EntryId],
     ) {
-        let ticket = replication.buffer_settlement(queue, entries, Settlement::AutoAck);
+        let ticket = replication.failover.buffer_settlement(
+            replication,
+            queue,
+            entries,
+            Settlement::AutoAck,
+        );
         let is_sent = self.settle_remote(replication, queue, channel, entries, Settlement::AutoAck);
-        replication.mark_settlement_sent(ticket.filter(|_| is_sent));
+        replication
+            .failover
+            .mark_settlement_sent(ticket.filter(|_| is_sent));
     }
 }

@@ -194,7 +194,7 @@ impl Proxy {
         if !settle.acquired_counts.is_empty() {
             let deliveries = (&settle.entries[..], &settle.acquired_counts[..]);
             replication
-                .settlement_buffer
+                .failover
                 .push_requeue(queue, deliveries, settle.how, leader);
         }
     }

@@ -59,7 +59,9 @@ pub(super) fn install_metadata(
     replication.refresh_nodes();
     replication.require_enabled_features();
     replication.group_counts.adopt(&replication.engine);
-    replication.end_deliveries_of_recovering_groups();
+    replication
+        .failover
+        .end_deliveries_of_recovering_groups(replication);
     let left = declare_missing(replication);
     let next = engine.metadata.read().next_queue_id();
     engine.mark_queues_known_below(next.0);

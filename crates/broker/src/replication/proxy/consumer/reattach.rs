@@ -165,7 +165,9 @@ impl Proxy {
             Err(CallError::Refused(_)) => None,
         };
         if let Some(at) = at {
-            replication.report_if_active(at, &queue, id);
+            replication
+                .failover
+                .report_if_active(replication, at, &queue, id);
         }
         let is_wanted = match self.attachments.get_mut(&id) {
             Some(mut own) => {
@@ -187,7 +189,7 @@ impl Proxy {
             tracing::info!(queue = %queue.name, consumer = id.0, at = at.0, held = held.len(),
                 "reattached a consumer to its queue's leader");
         }
-        replication.respond_to_resyncs();
+        replication.failover.respond_to_resyncs(replication);
     }
 
     /// Sends the leader the pause reasons that differ from those that the consumer was
