@@ -134,14 +134,17 @@ impl Broker {
         if let Some(replication) = &node.replication {
             // This must happen before the first confirm, so that the log of another cluster can
             // never replace this one afterwards.
-            replication.agree_on_cluster_id().await;
-            replication.upgrade_rules().await;
-            replication.enable_features().await;
+            replication
+                .membership
+                .agree_on_cluster_id(replication)
+                .await;
+            replication.membership.upgrade_rules(replication).await;
+            replication.membership.enable_features(replication).await;
             replication.wait_for_group_init().await;
             tokio::select! {
                 biased;
                 why = broker.failed() => return Err(OpenError::Failed(why)),
-                agreed = replication.agree_on_group_count() => agreed?,
+                agreed = replication.membership.agree_on_group_count(replication) => agreed?,
             }
             replication.mark_started();
         }
@@ -569,7 +572,10 @@ impl Broker {
         self.node.commit_named_offsets(&streams).await;
         if let Some(replication) = &self.node.replication {
             replication.leave().await;
-            replication.transfer_all_groups().await;
+            replication
+                .membership
+                .transfer_all_groups(replication)
+                .await;
             // Wait for the pending removals to commit, or the messages acknowledged last would be
             // redelivered. A panic in this task has already been reported.
             let node = self.node.clone();

@@ -65,7 +65,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use broker_core::metadata::GroupId;
-use cluster::{Links, NodeId, NodeIdentity, RaftGroup, ReplayedLog};
+use cluster::{Links, NodeId, RaftGroup, ReplayedLog};
 use parking_lot::Mutex;
 use storage::{LogStreamId, Storage};
 
@@ -74,7 +74,7 @@ use self::failover::Failover;
 use self::gossip::Gossip;
 use self::inherited_links::InheritedLinks;
 use self::lease::{barrier, grant, renew};
-use self::membership::{address_book, group_count, group_recovery, nodes, rebalance};
+use self::membership::Membership;
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::Proxy;
 use self::queue_group::ReplicatedGroup;
@@ -103,8 +103,7 @@ pub(crate) struct Replication {
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     metadata_compaction: metadata_compaction::MetadataCompaction,
     queue_groups: OnceLock<Vec<Arc<RaftGroup<ReplicatedGroup>>>>,
-    pub(crate) group_counts: group_count::GroupCounts,
-    pub(crate) survey_findings: group_recovery::SurveyFindings,
+    pub(crate) membership: Membership,
     pub(crate) failover: Failover,
     pub(crate) proxy: Proxy,
     pending_calls: rpc::PendingCalls,
@@ -120,16 +119,12 @@ pub(crate) struct Replication {
     disputes: comparison::disputes::Disputes,
     epochs: epochs::Epochs,
     deletions: deletion::Deletions,
-    leader_balancer: rebalance::LeaderBalancer,
 
     apply_barrier: barrier::ApplyBarrier,
     granted_leases: grant::GrantedLeases,
     pub(crate) metadata_lease: renew::MetadataLease,
     pub(crate) gossip: Arc<Gossip>,
     pub(crate) inherited_links: InheritedLinks,
-    pub(crate) nodes: nodes::ClusterNodes,
-    address_book: address_book::AddressBook,
-    identity: OnceLock<Arc<NodeIdentity>>,
     pub(crate) query_handler: OnceLock<Arc<dyn peer_query::QueryHandler>>,
 }
 
@@ -152,14 +147,11 @@ impl Replication {
     }
 
     fn with_engine(options: ClusterOptions, engine: Arc<Engine>, weak_self: Weak<Self>) -> Self {
-        let nodes = nodes::ClusterNodes::of(&options.members, options.force_new_cluster);
+        let membership = Membership::new(&options, &engine.context.data_dir);
         Self {
-            nodes,
-            address_book: address_book::AddressBook::load(&engine.context.data_dir),
             disputes: comparison::disputes::Disputes::load(&engine.context.data_dir),
             engine,
             weak_self,
-            identity: OnceLock::new(),
             query_handler: OnceLock::new(),
             links: Links::new(NodeId(options.node)),
             options,
@@ -171,8 +163,7 @@ impl Replication {
             metadata_group: OnceLock::new(),
             metadata_compaction: Default::default(),
             queue_groups: OnceLock::new(),
-            group_counts: group_count::GroupCounts::default(),
-            survey_findings: group_recovery::SurveyFindings::default(),
+            membership,
             failover: Failover::default(),
             proxy: Proxy::default(),
             pending_calls: rpc::PendingCalls::default(),
@@ -185,7 +176,6 @@ impl Replication {
             running_comparison: Default::default(),
             epochs: Default::default(),
             deletions: Default::default(),
-            leader_balancer: rebalance::LeaderBalancer::default(),
 
             apply_barrier: barrier::ApplyBarrier::default(),
             granted_leases: grant::GrantedLeases::default(),
@@ -206,7 +196,7 @@ impl Replication {
 
     /// Returns the name of a node as it is shown to operators.
     pub(crate) fn node_name(&self, node: NodeId) -> String {
-        let address = self.nodes.address(node);
+        let address = self.membership.address(node);
         address.map_or_else(
             || node.0.to_string(),
             |address| {
@@ -221,7 +211,7 @@ impl Replication {
 
     /// Returns all nodes of the cluster, including this one, ordered by id.
     pub(crate) fn cluster_members(&self) -> Vec<ClusterMember> {
-        self.nodes.all()
+        self.membership.nodes()
     }
 
     /// Returns the other nodes of the cluster to which there is no link.
@@ -229,7 +219,10 @@ impl Replication {
         let voters = self
             .metadata_group()
             .map(|group| cluster::ReplicaGroup::status(&**group).members);
-        let nodes = voters.into_iter().flatten().chain(self.nodes.ids());
+        let nodes = voters
+            .into_iter()
+            .flatten()
+            .chain(self.membership.node_ids());
         nodes
             .filter(|node| *node != self.me() && !self.links.is_up(*node))
             .collect()
@@ -251,7 +244,8 @@ impl Replication {
 
     /// Returns the queue groups that the cluster has in use.
     pub(crate) fn used_groups(&self) -> impl Iterator<Item = &Arc<RaftGroup<ReplicatedGroup>>> {
-        self.queue_groups().take(self.used_group_count() as usize)
+        self.queue_groups()
+            .take(self.membership.used_group_count(self) as usize)
     }
 
     /// Returns whether `node` has its own replica of the queues with this driver, and so knows
@@ -292,7 +286,7 @@ impl Replication {
 
     /// Returns all nodes of the cluster except this one.
     pub(crate) fn other_nodes(&self) -> Vec<NodeId> {
-        let mut others = self.nodes.ids();
+        let mut others = self.membership.node_ids();
         others.retain(|node| *node != self.me());
         others
     }

@@ -163,7 +163,7 @@ impl Broker {
     /// many, or for the default with `None`.
     pub fn wanted_replicas(&self, requested: Option<u32>) -> usize {
         let replication = self.node().replication.as_ref();
-        replication.map_or(1, |own| own.effective_group_size(requested))
+        replication.map_or(1, |own| own.membership.effective_group_size(own, requested))
     }
 
     /// Returns a queue's replica group, or `None` if the queue is not replicated.
@@ -203,9 +203,9 @@ impl Broker {
             return;
         };
         for node in replication.other_nodes() {
-            replication.request_rebalance(node);
+            replication.membership.request_rebalance(replication, node);
         }
-        replication.rebalance_now();
+        replication.membership.rebalance_now(replication);
     }
 
     /// Returns whether the queue is a classic queue whose home node is unreachable.

@@ -66,7 +66,8 @@ impl Broker {
         }
         let others = replication.other_nodes().into_iter();
         let able = others.filter(|node| {
-            replication.can_lead(*node) && replication.gossip.peer_runs_links(*node)
+            replication.membership.can_lead(replication, *node)
+                && replication.gossip.peer_runs_links(*node)
         });
         nodes.extend(able.map(|node| node.0));
         nodes

@@ -59,7 +59,10 @@ impl Broker {
         node.context()
             .close_connections(refusal, |session| !session.is_internal());
         if let Some(replication) = &self.node().replication {
-            replication.transfer_all_groups().await;
+            replication
+                .membership
+                .transfer_all_groups(replication)
+                .await;
         }
     }
 

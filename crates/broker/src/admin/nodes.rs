@@ -104,7 +104,7 @@ impl Broker {
             return Err(NodeMembershipError::NoCluster);
         };
         let id = NodeId(node);
-        let is_known = replication.nodes.address(id).is_some();
+        let is_known = replication.membership.address(id).is_some();
         if !is_known
             && !replication
                 .engine
@@ -138,7 +138,7 @@ impl Broker {
         if !can_recover() {
             // This may be the last node that has not been upgraded.
             self.apply(&MetadataChange::ForgetNode { node: id }).await?;
-            replication.enable_features().await;
+            replication.membership.enable_features(replication).await;
             if !can_recover() {
                 return Err(NodeMembershipError::UpgradePending(node));
             }
@@ -157,7 +157,7 @@ async fn groups_without_majority(
 ) -> Vec<(GroupId, Survey)> {
     let mut remaining = replication.other_nodes();
     remaining.retain(|other| *other != node);
-    let used = replication.used_group_count();
+    let used = replication.membership.used_group_count(replication);
     let required = replication
         .engine
         .metadata
@@ -165,7 +165,10 @@ async fn groups_without_majority(
         .replica_groups()
         .required();
     let numbers = Vec::from_iter(GroupId::up_to(used.max(required)));
-    let mut surveys = replication.survey_groups(numbers, &remaining).await;
+    let mut surveys = replication
+        .membership
+        .survey_groups(replication, numbers, &remaining)
+        .await;
     // A planned group of which no log remains is founded again instead.
     surveys.retain(|(group, survey)| {
         !survey.keeps_majority() && (group.0 <= used || survey.is_founded())

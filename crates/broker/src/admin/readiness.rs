@@ -67,7 +67,7 @@ impl Broker {
         {
             return Err(NotReady::NoMajority);
         }
-        for (node, groups) in replication.group_conflicts() {
+        for (node, groups) in replication.membership.group_conflicts(replication) {
             if groups < replication.engine.group_count {
                 let node = node.0;
                 return Err(NotReady::GroupsDiffer { node, groups });
@@ -82,7 +82,7 @@ impl Broker {
             // Every node joins the metadata group. A node with an empty log learns from the leader
             // which other groups it is in, or from the other nodes if there is no leader.
             let is_unknown = status.members.is_empty()
-                && !replication.survey_findings.is_foreign_group(GroupId(group));
+                && !replication.membership.is_foreign_group(GroupId(group));
             let may_be_needed = is_member || group == 0 || is_unknown;
             if may_be_needed && !(is_member && status.votes) {
                 return Err(NotReady::CatchingUp { group });

@@ -76,7 +76,10 @@ impl Broker {
         let mut members = Vec::new();
         for node in group.members {
             let copy = if group.online.contains(&node) {
-                replication.replica_status(NodeId(node), &queue).await
+                replication
+                    .membership
+                    .replica_status(replication, NodeId(node), &queue)
+                    .await
             } else {
                 None
             };
@@ -132,12 +135,14 @@ impl Broker {
             .await?;
         let replication = self.node().replication.as_ref();
         // A node that only handed its replica to another may get one back when a member is lost.
-        let recording =
-            if replication.is_some_and(|own| own.resists_member_count(number, nodes.len())) {
-                Recording::Recorded
-            } else {
-                Recording::Unrecorded
-            };
+        let recording = if replication.is_some_and(|own| {
+            own.membership
+                .resists_member_count(own, number, nodes.len())
+        }) {
+            Recording::Recorded
+        } else {
+            Recording::Unrecorded
+        };
         let new = nodes
             .iter()
             .map(|node| NodeId(*node))
@@ -250,7 +255,10 @@ impl Broker {
         let replication = self.node().replication.as_ref();
         let replication = replication.ok_or(ReplicaChangeError::NotReplicated)?;
         while Instant::now() < end {
-            let committed = replication.committed_members(number).await;
+            let committed = replication
+                .membership
+                .committed_members(replication, number)
+                .await;
             if let Some(members) = committed.filter(|own| *own == group.status().members) {
                 return Ok(members);
             }

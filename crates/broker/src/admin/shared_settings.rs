@@ -7,14 +7,17 @@ use crate::replication::gossip::shared_settings::{SettingDifference, SettingValu
 impl Broker {
     /// Returns the id that all nodes of the cluster have, or `None` for a standalone node.
     pub fn cluster_id(&self) -> Option<String> {
-        self.node().replication.as_ref()?.cluster_id()
+        self.node().replication.as_ref()?.membership.cluster_id()
     }
 
     /// Gives all nodes of the cluster this name. Without one, a cluster keeps its name or gets that
     /// of its first node. During an upgrade from 0.2.0, this takes effect when it has finished.
     pub async fn name_cluster(&self, configured: Option<String>) {
         if let Some(replication) = &self.node().replication {
-            replication.name_cluster(configured).await;
+            replication
+                .membership
+                .name_cluster(replication, configured)
+                .await;
         }
     }
 

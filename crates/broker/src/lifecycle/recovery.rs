@@ -110,8 +110,10 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     if let Some(checkpoint) = checkpoint {
         engine.metadata.restore(&checkpoint.blob)?;
         if let Some(replication) = &node.replication {
-            replication.group_counts.check(&replication.engine)?;
-            replication.refresh_nodes();
+            replication
+                .membership
+                .check_group_count(&replication.engine)?;
+            replication.membership.refresh_nodes(replication);
         }
     }
     context
@@ -160,7 +162,9 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         if has_metadata && control.is_none() && !replication.was_in_a_cluster() {
             return Err(OpenError::NotClustered);
         }
-        replication.group_counts.check(&replication.engine)?;
+        replication
+            .membership
+            .check_group_count(&replication.engine)?;
         engine.drop_deleted_stores(on_disk);
         let checkpoints = stores.checkpoints.into_iter();
         replication.early_batches.keep_unclaimed_checkpoints(

@@ -45,7 +45,7 @@ impl Host for Replication {
     }
 
     fn group_report(&self) -> GroupReport {
-        self.own_group_report()
+        self.membership.own_group_report(self)
     }
 }
 

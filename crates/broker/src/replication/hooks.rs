@@ -103,7 +103,7 @@ impl ClusterHooks for Replication {
     fn is_live_peer(&self, node: NodeId) -> bool {
         let may_be_cut_off = || self.has_epochs() && !self.metadata_lease.is_up_to_date();
         node != self.me()
-            && self.nodes.address(node).is_some()
+            && self.membership.address(node).is_some()
             && (self.links.has_session(node) || may_be_cut_off())
     }
 
@@ -131,7 +131,7 @@ impl ClusterHooks for Replication {
     }
 
     fn can_lead(&self, node: NodeId) -> bool {
-        Self::can_lead(self, node)
+        self.membership.can_lead(self, node)
     }
 
     fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
@@ -151,7 +151,7 @@ impl ClusterHooks for Replication {
     }
 
     fn refresh_nodes(&self) {
-        Self::refresh_nodes(self);
+        self.membership.refresh_nodes(self);
     }
 
     fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId) {

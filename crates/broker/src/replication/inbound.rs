@@ -44,11 +44,11 @@ impl Service for Replication {
     }
 
     fn peer_status(&self, node: NodeId) -> PeerStatus {
-        self.status_of_peer(node)
+        self.membership.status_of_peer(self, node)
     }
 
     fn join(&self, node: NodeId, address: &str) {
-        self.on_join_request(node, address);
+        self.membership.on_join_request(self, node, address);
     }
 
     fn drained(&self) {
@@ -57,7 +57,7 @@ impl Service for Replication {
 
     fn up(&self, node: NodeId) {
         self.context().activity.record();
-        self.announce_address();
+        self.membership.announce_address(self);
         self.send_unreliably(node, &Wire::Reattach);
         self.gossip.link_reset(self, node);
     }
@@ -326,7 +326,7 @@ impl Replication {
             | Wire::ClockReport { .. }
             | Wire::LatencyProbe { .. }
             | Wire::LatencyReport { .. } => self.gossip.receive(self, from, message),
-            Wire::Rebalance => self.rebalance_now(),
+            Wire::Rebalance => self.membership.rebalance_now(self),
         }
     }
 

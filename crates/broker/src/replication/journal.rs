@@ -18,7 +18,7 @@ impl Replication {
     /// Reads the node's identity and the groups' saved states, before the journal is replayed.
     pub(crate) fn prepare_replay(&self, recovery: &Recovery) -> Result<(), OpenError> {
         let identity = identity::load(&self.context().data_dir, self.options.node)?;
-        self.identity.get_or_init(|| identity);
+        self.membership.init_identity(identity);
         let streams = GroupId::up_to(self.engine.group_count)
             .map(stream_of)
             .chain([METADATA_STREAM]);
@@ -65,7 +65,7 @@ impl Replication {
         let own = LogStreamId(stream.0 & !(1 << 30));
         if let Some(group) = group_of(own).filter(|group| group.0 > self.engine.group_count) {
             // The start fails after the replay, when the highest such group is known.
-            self.group_counts.record_replayed(group);
+            self.membership.record_replayed_group(group);
             return Ok(true);
         }
         let Some(log) = logs.get_mut(&own).filter(|_| own != stream) else {

@@ -5,11 +5,11 @@ mod cluster_name;
 mod enlargement;
 pub(super) mod group_count;
 pub(super) mod group_recovery;
-pub(crate) mod group_size;
+mod group_size;
 pub(crate) mod identity;
 pub(super) mod json_file;
 pub(crate) mod nodes;
-pub(crate) mod rebalance;
+mod rebalance;
 mod recent_starts;
 mod reconcile;
 pub(crate) mod replicas;
@@ -18,3 +18,38 @@ mod rule_upgrade;
 mod transfer;
 pub(crate) mod voters;
 pub(super) mod zones;
+
+use std::sync::{Arc, OnceLock};
+
+use cluster::NodeIdentity;
+
+use super::ClusterOptions;
+use crate::base::data_dir::DataDir;
+
+/// This node's identity, and its view of the cluster's nodes and groups.
+pub(crate) struct Membership {
+    group_counts: group_count::GroupCounts,
+    survey_findings: group_recovery::SurveyFindings,
+    leader_balancer: rebalance::LeaderBalancer,
+    nodes: nodes::ClusterNodes,
+    address_book: address_book::AddressBook,
+    identity: OnceLock<Arc<NodeIdentity>>,
+}
+
+impl Membership {
+    pub(super) fn new(options: &ClusterOptions, data_dir: &DataDir) -> Self {
+        Self {
+            group_counts: Default::default(),
+            survey_findings: Default::default(),
+            leader_balancer: Default::default(),
+            nodes: nodes::ClusterNodes::of(&options.members, options.force_new_cluster),
+            address_book: address_book::AddressBook::load(data_dir),
+            identity: OnceLock::new(),
+        }
+    }
+
+    /// Sets the identity, unless it is set already.
+    pub(super) fn init_identity(&self, identity: Arc<NodeIdentity>) {
+        self.identity.get_or_init(|| identity);
+    }
+}

@@ -31,13 +31,13 @@ impl Replication {
         self.engine.metadata.check_patterns(change).await?;
         let placed = self
             .engine
-            .with_placement(change, |wanted| self.groups_for(wanted));
+            .with_placement(change, |wanted| self.membership.groups_for(self, wanted));
         let (index, outcome) = self
             .engine
             .commit(placed.as_ref().unwrap_or(change), author)
             .await?;
         self.wait_for_apply_barrier(index).await;
-        self.wait_for_group_size(&outcome).await;
+        self.membership.wait_for_group_size(self, &outcome).await;
         Ok(outcome)
     }
 }
@@ -78,11 +78,15 @@ impl StateMachine for ReplicatedMetadata {
         // that passes over them.
         let (engine, context) = (&replication.engine, replication.context());
         let reconfigures = context.over_all_queues(|| engine.apply_metadata_entry(&entry, waiting));
-        replication.require_enabled_features();
+        replication
+            .membership
+            .require_enabled_features(&replication);
         replication
             .failover
             .end_deliveries_of_recovering_groups(&replication);
-        let has_new_groups = replication.group_counts.adopt(&replication.engine);
+        let has_new_groups = replication
+            .membership
+            .adopt_group_count(&replication.engine);
         // After a start, a replicated log is replayed while the queues are running. Without a
         // checkpoint, a length limit or a TTL that was removed long ago would be applied to them
         // again. The number of groups must be known before the groups are opened.

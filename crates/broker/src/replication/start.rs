@@ -68,35 +68,35 @@ impl Replication {
         if options.force_new_cluster {
             // The journal has most likely filled up while there was no majority.
             journal.exceed_cap_once();
-            self.identity().start_new_cluster()?;
+            self.membership.identity().start_new_cluster()?;
         }
         let last_index = self
             .replayed_logs
             .lock()
             .get(&METADATA_STREAM)
             .map(ReplayedLog::last_index);
-        self.identity().set_blank(last_index == Some(0));
+        self.membership.identity().set_blank(last_index == Some(0));
         self.inherited_links
             .set_started_blank(last_index == Some(0));
         self.load_mark();
-        self.require_enabled_features();
-        self.group_counts.adopt(&self.engine);
+        self.membership.require_enabled_features(self);
+        self.membership.adopt_group_count(&self.engine);
         runtime.block_on(async {
-            let peers = self.nodes.all();
+            let peers = self.membership.nodes();
             let tcp = TcpOptions {
                 peers: peers
                     .into_iter()
                     .map(|member| (NodeId(member.node), member.address))
                     .collect(),
                 secret: options.secret.clone(),
-                identity: self.identity().clone(),
+                identity: self.membership.identity().clone(),
                 network: options.network.clone(),
             };
             self.links.serve(self.weak_self.clone());
             let transport = TcpTransport::start(&self.links, tcp);
-            self.nodes.set_transport(transport);
+            self.membership.set_transport(transport);
             let machine = Arc::new(ReplicatedMetadata::new(self));
-            let members = self.nodes.ids();
+            let members = self.membership.node_ids();
             let metadata = self
                 .open_group(METADATA_STREAM, machine, &members, journal, commits)
                 .await?;
@@ -184,7 +184,7 @@ impl Replication {
     /// at an offset given by the group's number and wrapping around. A group that the cluster does
     /// not use yet has none, because the metadata will name its founder.
     fn initial_members(&self, group: GroupId) -> Vec<NodeId> {
-        if group.0 > self.used_group_count() {
+        if group.0 > self.membership.used_group_count(self) {
             return Vec::new();
         }
         let mut nodes: Vec<u64> = self.options.members.iter().map(|m| m.node).collect();
@@ -198,7 +198,7 @@ impl Replication {
     /// Marks the start as complete. Call once a change that this node proposed since its start has
     /// been applied, because all earlier changes have then been applied too.
     pub(crate) fn mark_started(&self) {
-        self.identity().set_blank(false);
+        self.membership.identity().set_blank(false);
         self.inherited_links.record(&self.engine);
         // Queues can run before the first tick, and must not use an unverified clock then.
         self.gossip.compare_clocks(self);

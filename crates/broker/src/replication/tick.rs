@@ -34,16 +34,16 @@ impl Replication {
             group.machine().lost_results.tick(self);
         }
         if let Some((attempt, faster)) = self.gossip.latency.next_transfer_attempt() {
-            self.transfer_groups_to(&faster, attempt);
+            self.membership.transfer_groups_to(self, &faster, attempt);
         }
-        self.tick_clock_handover();
+        self.membership.tick_clock_handover(self);
         self.tick_metadata_compaction();
         self.tick_log_memory();
         if self.engine.maintenance.is_drained() {
             // A drained node can still win an election.
-            self.start_transfers();
+            self.membership.start_transfers(self);
         } else {
-            self.tick_rebalance()
+            self.membership.tick_rebalance(self)
         }
     }
 }

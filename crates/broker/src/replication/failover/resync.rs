@@ -269,7 +269,7 @@ impl Failover {
         let resync = own.machine().resync();
         let absent = resync.absent.lock().clone();
         for (node, requested_at) in absent {
-            let is_member = replication.nodes.address(node).is_some();
+            let is_member = replication.membership.address(node).is_some();
             if !replication.has_epochs()
                 || !is_member
                 || replication.is_refusing(node)

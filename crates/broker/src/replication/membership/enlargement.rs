@@ -21,7 +21,7 @@ pub(super) fn advance(
         // Without epochs, a node may run release 0.3.0, which cannot read the record.
         Some(MemberChange::Add(_)) if !is_enlarged && this.has_epochs() => {
             let group = this.group(number)?;
-            if group.status().members.len() < this.effective_group_size(None) {
+            if group.status().members.len() < this.membership.effective_group_size(this, None) {
                 return wanted;
             }
             record(this, number, Some(group.committed_members()?));
@@ -45,7 +45,11 @@ fn shrink(this: &Replication, number: GroupId) -> Option<MemberChange> {
     };
     let group = this.group(number)?;
     let members = group.committed_members()?;
-    if members.len() <= original.len().max(this.effective_group_size(None)) {
+    if members.len()
+        <= original
+            .len()
+            .max(this.membership.effective_group_size(this, None))
+    {
         // A learner may still become a member.
         if group.logged_nodes().len() == members.len() {
             record(this, number, None);

@@ -14,6 +14,7 @@ use cluster::{FatalError, NodeId, ReplicaGroup};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::Membership;
 use crate::base::error::{OpenError, too_few_groups};
 use crate::engine::Engine;
 use crate::replication::Replication;
@@ -63,7 +64,7 @@ fn common_count(reports: &[GroupReport]) -> Option<u32> {
 }
 
 impl GroupCounts {
-    pub(in crate::replication) fn record_replayed(&self, group: GroupId) {
+    pub(super) fn record_replayed(&self, group: GroupId) {
         self.replayed.fetch_max(group.0, Ordering::AcqRel);
     }
 
@@ -75,7 +76,7 @@ impl GroupCounts {
 
     /// Takes the number of groups from the metadata, and stops this node if it runs too few. Returns
     /// whether the number in use has changed.
-    pub(in crate::replication) fn adopt(&self, engine: &Engine) -> bool {
+    pub(super) fn adopt(&self, engine: &Engine) -> bool {
         let (in_use, required) = {
             let metadata = engine.metadata.read();
             let groups = metadata.replica_groups();
@@ -86,7 +87,7 @@ impl GroupCounts {
     }
 
     /// Checks that this node runs the groups that its metadata and its journal have.
-    pub(crate) fn check(&self, engine: &Engine) -> Result<(), OpenError> {
+    pub(super) fn check(&self, engine: &Engine) -> Result<(), OpenError> {
         let configured = engine.group_count;
         let required = engine.metadata.read().replica_groups().required();
         if required > configured {
@@ -100,54 +101,84 @@ impl GroupCounts {
     }
 }
 
-impl Replication {
+impl Membership {
+    /// See [`GroupCounts::adopt`].
+    pub(in crate::replication) fn adopt_group_count(&self, engine: &Engine) -> bool {
+        self.group_counts.adopt(engine)
+    }
+
+    pub(in crate::replication) fn record_replayed_group(&self, group: GroupId) {
+        self.group_counts.record_replayed(group);
+    }
+
+    /// See [`GroupCounts::check`].
+    pub(crate) fn check_group_count(&self, engine: &Engine) -> Result<(), OpenError> {
+        self.group_counts.check(engine)
+    }
+
     /// Returns the nodes whose other `quorum.groups` keeps the first number from being recorded,
     /// each with its value.
-    pub(crate) fn group_conflicts(&self) -> Vec<(NodeId, u32)> {
+    pub(crate) fn group_conflicts(&self, replication: &Replication) -> Vec<(NodeId, u32)> {
         if self.group_counts.recorded().is_some() {
             return Vec::new();
         }
-        let received = self.gossip.group_reports.peers();
+        let received = replication.gossip.group_reports.peers();
         received
             .iter()
-            .filter(|(_, report)| report.running != self.engine.group_count)
+            .filter(|(_, report)| report.running != replication.engine.group_count)
             .map(|(node, report)| (*node, report.running))
             .collect()
     }
 
     /// Returns the number of groups in use. Until it is recorded, that is all that this node runs.
-    pub(crate) fn used_group_count(&self) -> u32 {
+    pub(crate) fn used_group_count(&self, replication: &Replication) -> u32 {
         self.group_counts
             .recorded()
-            .unwrap_or(self.engine.group_count)
+            .unwrap_or(replication.engine.group_count)
     }
 
-    pub(in crate::replication) fn own_group_report(&self) -> GroupReport {
-        let required = self.engine.metadata.read().replica_groups().required();
-        let initialized = self
+    pub(in crate::replication) fn own_group_report(
+        &self,
+        replication: &Replication,
+    ) -> GroupReport {
+        let required = replication
+            .engine
+            .metadata
+            .read()
+            .replica_groups()
+            .required();
+        let initialized = replication
             .queue_groups()
             .take_while(|group| group.is_initialized());
         GroupReport {
-            running: self.engine.group_count,
+            running: replication.engine.group_count,
             initialized: initialized.count() as u32,
             required,
         }
     }
 
     /// Returns the reports of all nodes, or `None` if one is missing.
-    fn all_group_reports(&self) -> Option<Vec<GroupReport>> {
-        let (own, others) = (self.own_group_report(), self.other_nodes());
-        let received = self.gossip.group_reports.peers();
+    fn all_group_reports(&self, replication: &Replication) -> Option<Vec<GroupReport>> {
+        let (own, others) = (
+            self.own_group_report(replication),
+            replication.other_nodes(),
+        );
+        let received = replication.gossip.group_reports.peers();
         let reports = others.iter().map(|node| received.get(node).copied());
         reports.chain([Some(own)]).collect()
     }
 
-    fn describe_conflict(&self, node: NodeId, groups: u32) -> FatalError {
+    fn describe_conflict(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+        groups: u32,
+    ) -> FatalError {
         FatalError::GroupsDiffer(format!(
             "it is {} on this node and {groups} on node {}. The cluster cannot \
              finish its first start or its upgrade like that; set it to the highest value on all \
              nodes",
-            self.engine.group_count, node.0
+            replication.engine.group_count, node.0
         ))
     }
 
@@ -157,55 +188,67 @@ impl Replication {
     /// # Errors
     /// This node runs fewer groups than its cluster uses or, while no number is recorded, than
     /// another node runs.
-    pub(crate) async fn agree_on_group_count(&self) -> Result<(), OpenError> {
+    pub(crate) async fn agree_on_group_count(
+        &self,
+        replication: &Replication,
+    ) -> Result<(), OpenError> {
         let end = Instant::now() + RECORD_TIMEOUT;
         loop {
-            self.group_counts.check(&self.engine)?;
-            self.gossip.announce_groups(self);
-            let conflicts = self.group_conflicts();
+            self.group_counts.check(&replication.engine)?;
+            replication.gossip.announce_groups(replication);
+            let conflicts = self.group_conflicts(replication);
             if let Some((node, groups)) = conflicts.iter().copied().max_by_key(|other| other.1) {
-                if groups > self.engine.group_count {
-                    return Err(OpenError::Failed(self.describe_conflict(node, groups)));
+                if groups > replication.engine.group_count {
+                    return Err(OpenError::Failed(self.describe_conflict(
+                        replication,
+                        node,
+                        groups,
+                    )));
                 }
                 return Ok(());
             }
             if self.group_counts.recorded().is_some() || Instant::now() >= end {
                 return Ok(());
             }
-            self.enable_features().await;
-            self.advance_group_count().await;
+            self.enable_features(replication).await;
+            self.advance_group_count(replication).await;
             sleep(RECORD_POLL_INTERVAL).await;
         }
     }
 
     /// Runs the periodic work of every node: sends its report, and founds the planned groups that
     /// are assigned to it.
-    pub(super) async fn tick_group_count(&self) {
-        self.gossip.announce_groups(self);
-        if self.context().is_starting() {
+    pub(super) async fn tick_group_count(&self, replication: &Replication) {
+        replication.gossip.announce_groups(replication);
+        if replication.context().is_starting() {
             return;
         }
-        if let Some((node, groups)) = self.group_conflicts().pop()
+        if let Some((node, groups)) = self.group_conflicts(replication).pop()
             && !self
                 .group_counts
                 .has_logged_difference
                 .swap(true, Ordering::AcqRel)
         {
-            tracing::error!("{}", self.describe_conflict(node, groups));
+            tracing::error!("{}", self.describe_conflict(replication, node, groups));
         }
-        for group in self.queue_groups().skip(self.used_group_count() as usize) {
+        for group in replication
+            .queue_groups()
+            .skip(self.used_group_count(replication) as usize)
+        {
             group.stop_initializing();
         }
-        let groups = self.engine.metadata.read().replica_groups().clone();
+        let groups = replication.engine.metadata.read().replica_groups().clone();
         let planned: Vec<(GroupId, NodeId)> = groups.planned().collect();
         for (number, founder) in planned {
-            if founder != self.engine.node_id() || !self.metadata_lease.is_up_to_date() {
+            if founder != replication.engine.node_id()
+                || !replication.metadata_lease.is_up_to_date()
+            {
                 continue;
             }
-            let Some(group) = self.group(number) else {
+            let Some(group) = replication.group(number) else {
                 return;
             };
-            if let Err(error) = group.found(&self.other_nodes()).await {
+            if let Err(error) = group.found(&replication.other_nodes()).await {
                 tracing::warn!(
                     group = number.0,
                     error,
@@ -217,19 +260,22 @@ impl Replication {
     }
 
     /// Proposes the next change of the number of groups, if one is due.
-    pub(super) async fn advance_group_count(&self) {
-        let Some(step) = self.next_group_change() else {
+    pub(super) async fn advance_group_count(&self, replication: &Replication) {
+        let Some(step) = self.next_group_change(replication) else {
             return;
         };
         tracing::info!(?step, "changing the number of replica groups");
-        if let Err(refusal) = self.apply(&MetadataChange::ChangeGroups { step }).await {
+        if let Err(refusal) = replication
+            .apply(&MetadataChange::ChangeGroups { step })
+            .await
+        {
             tracing::warn!(%refusal, "failed to change the number of replica groups; retrying");
         }
     }
 
-    fn next_group_change(&self) -> Option<GroupChange> {
-        let reports = self.all_group_reports()?;
-        let metadata = self.engine.metadata.read();
+    fn next_group_change(&self, replication: &Replication) -> Option<GroupChange> {
+        let reports = self.all_group_reports(replication)?;
+        let metadata = replication.engine.metadata.read();
         // Until the feature is enabled, the change could reach a node that cannot read it.
         if !metadata.has_feature(Feature::MessageAccounting) {
             return None;
@@ -249,15 +295,17 @@ impl Replication {
         let (GroupId(count), _) = groups.planned().last()?;
         let are_complete = groups
             .planned()
-            .all(|(number, _)| self.has_all_members(number));
+            .all(|(number, _)| self.has_all_members(replication, number));
         are_complete.then_some(GroupChange::Use { count })
     }
 
     /// Returns whether a group has a leader and as many members as it should have.
-    fn has_all_members(&self, number: GroupId) -> bool {
-        let target = self.group_targets().get(&number).copied();
-        let size = target.map_or(self.effective_group_size(None), |target| target.size);
-        self.group(number).is_some_and(|group| {
+    fn has_all_members(&self, replication: &Replication, number: GroupId) -> bool {
+        let target = self.group_targets(replication).get(&number).copied();
+        let size = target.map_or(self.effective_group_size(replication, None), |target| {
+            target.size
+        });
+        replication.group(number).is_some_and(|group| {
             let status = group.status();
             status.leader.is_some() && status.members.len() >= size
         })

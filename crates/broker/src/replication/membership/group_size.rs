@@ -17,6 +17,7 @@ use broker_core::metadata::{GroupId, MetadataOutcome, QueueDeclaration, QueueRec
 use cluster::{NodeId, ReplicaGroup};
 use tokio::time::{Instant, sleep};
 
+use super::Membership;
 use crate::replication::Replication;
 
 /// The arguments of quorum queues and of streams. Each type refuses that of the other.
@@ -67,24 +68,28 @@ fn choose_reserved_group(
     alike.or_else(|| spare.find(|group| size_of(group).is_none()))
 }
 
-impl Replication {
+impl Membership {
     /// Returns the number of members for a queue that asks for this size, or for the default size
     /// if `None`.
-    pub(crate) fn effective_group_size(&self, requested: Option<u32>) -> usize {
+    pub(crate) fn effective_group_size(
+        &self,
+        replication: &Replication,
+        requested: Option<u32>,
+    ) -> usize {
         requested
-            .map_or(self.options.group_size, |size| size as usize)
+            .map_or(replication.options.group_size, |size| size as usize)
             .min(self.nodes.ids().len())
     }
 
     /// Returns the target of each group that has queues. Scans all queues if the metadata has
     /// changed since the last call.
-    pub(in crate::replication) fn group_targets(&self) -> GroupTargets {
-        let metadata = self.engine.metadata.read();
+    pub(super) fn group_targets(&self, replication: &Replication) -> GroupTargets {
+        let metadata = replication.engine.metadata.read();
         let demands = Vec::from_iter(metadata.group_demands());
         drop(metadata);
         let targets = demands.into_iter().map(|demand| {
             let sizes = demand.sizes.iter();
-            let sizes = sizes.map(|size| self.effective_group_size(*size));
+            let sizes = sizes.map(|size| self.effective_group_size(replication, *size));
             let (size, home) = (sizes.fold(0, usize::max), demand.home);
             (
                 GroupId::from_index(demand.group),
@@ -96,42 +101,65 @@ impl Replication {
 
     /// Returns the number of groups that ordinary queues are spread over, and the group for this
     /// queue if it gets a reserved one or must avoid one without a majority.
-    pub(crate) fn groups_for(&self, wanted: &QueueDeclaration) -> (u32, Option<u32>) {
+    pub(in crate::replication) fn groups_for(
+        &self,
+        replication: &Replication,
+        wanted: &QueueDeclaration,
+    ) -> (u32, Option<u32>) {
         let requested = ARGUMENTS
             .iter()
             .find_map(|key| wanted.arguments.get(key))
             .and_then(Value::as_i64);
-        let size = self.effective_group_size(requested.and_then(|size| u32::try_from(size).ok()));
+        let size = self.effective_group_size(
+            replication,
+            requested.and_then(|size| u32::try_from(size).ok()),
+        );
         let count = self.group_counts.recorded();
-        let mut spare = reserved_groups(count.unwrap_or(self.engine.group_count));
+        let mut spare = reserved_groups(count.unwrap_or(replication.engine.group_count));
         if count.is_none() {
             // Another node may run fewer groups than this one, so no further group gets a queue.
-            let occupied = self.group_targets().keys().max().map_or(1, |last| last.0);
+            let occupied = self
+                .group_targets(replication)
+                .keys()
+                .max()
+                .map_or(1, |last| last.0);
             spare = spare.start.min(occupied)..spare.end.min(occupied);
         }
-        let is_unusual = size != self.effective_group_size(None);
+        let is_unusual = size != self.effective_group_size(replication, None);
         let led = spare.clone().filter(|index| {
             let group = GroupId::from_index(*index);
-            self.failover
-                .group_leader(self, group)
-                .is_some_and(|leader| !self.is_unreachable(leader))
-                && self.has_majority_in(group)
+            replication
+                .failover
+                .group_leader(replication, group)
+                .is_some_and(|leader| !replication.is_unreachable(leader))
+                && self.has_majority_in(replication, group)
         });
-        let group = is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets()));
+        let group =
+            is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets(replication)));
         let group = group.flatten();
         (
             spare.start,
-            group.or_else(|| self.group_with_majority(wanted, &spare)),
+            group.or_else(|| self.group_with_majority(replication, wanted, &spare)),
         )
     }
 
     /// Chooses a group with a majority for a replicated queue, if an ordinary group has none. It is
     /// a reserved one only if no ordinary group has a majority.
-    fn group_with_majority(&self, wanted: &QueueDeclaration, reserved: &Range<u32>) -> Option<u32> {
-        let has_majority = |index: &u32| self.has_majority_in(GroupId::from_index(*index));
+    fn group_with_majority(
+        &self,
+        replication: &Replication,
+        wanted: &QueueDeclaration,
+        reserved: &Range<u32>,
+    ) -> Option<u32> {
+        let has_majority =
+            |index: &u32| self.has_majority_in(replication, GroupId::from_index(*index));
         let mut usable = Vec::from_iter((0..reserved.start).filter(has_majority));
         if usable.len() == reserved.start as usize
-            || !self.engine.metadata.read().creates_replicated_queue(wanted)
+            || !replication
+                .engine
+                .metadata
+                .read()
+                .creates_replicated_queue(wanted)
         {
             return None;
         }
@@ -146,38 +174,40 @@ impl Replication {
     }
 
     /// Returns whether this node reaches a majority of a group, and the group awaits no recovery.
-    fn has_majority_in(&self, number: GroupId) -> bool {
-        let Some(group) = self.group(number) else {
+    fn has_majority_in(&self, replication: &Replication, number: GroupId) -> bool {
+        let Some(group) = replication.group(number) else {
             return false;
         };
         let members = group.status().members;
         if members.is_empty() {
             // No leader has announced the members yet. That is usual just after a start.
-            let has_forgotten_nodes = self
+            let has_forgotten_nodes = replication
                 .engine
                 .metadata
                 .read()
                 .membership()
                 .has_forgotten_nodes();
-            return !has_forgotten_nodes && self.unreachable_nodes().is_empty();
+            return !has_forgotten_nodes && replication.unreachable_nodes().is_empty();
         }
-        let reached = members.iter().filter(|node| !self.is_unreachable(**node));
+        let reached = members
+            .iter()
+            .filter(|node| !replication.is_unreachable(**node));
         let has_majority = reached.count() * 2 > members.len();
-        let metadata = self.engine.metadata.read();
+        let metadata = replication.engine.metadata.read();
         has_majority && !metadata.group_recovery().groups().contains(&number)
     }
 
     /// Returns whether a replicated queue's group has fewer than the default number of members, and
     /// a queue that asked for that. A reserved group stays like that when more groups are added.
-    fn is_in_small_group(&self, record: &QueueRecord) -> bool {
-        let usual = self.effective_group_size(None);
-        let group = self.group(GroupId::from_index(record.group));
+    fn is_in_small_group(&self, replication: &Replication, record: &QueueRecord) -> bool {
+        let usual = self.effective_group_size(replication, None);
+        let group = replication.group(GroupId::from_index(record.group));
         if !record.kind.is_replicated()
             || group.is_none_or(|group| group.status().members.len() >= usual)
         {
             return false;
         }
-        let metadata = self.engine.metadata.read();
+        let metadata = replication.engine.metadata.read();
         let demands = metadata.group_demands();
         let own = demands.filter(|demand| demand.group == record.group);
         let mut sizes = own.flat_map(|demand| demand.sizes).flatten();
@@ -186,18 +216,22 @@ impl Replication {
 
     /// After a queue was created with another size than its group may have, waits until the group
     /// has reached the target size or cannot reach it now.
-    pub(crate) async fn wait_for_group_size(&self, outcome: &MetadataOutcome) {
+    pub(in crate::replication) async fn wait_for_group_size(
+        &self,
+        replication: &Replication,
+        outcome: &MetadataOutcome,
+    ) {
         let Some(record) = outcome.declared_queue() else {
             return;
         };
-        let is_usual = self.effective_group_size(record.settings.initial_group_size)
-            == self.effective_group_size(None);
-        if !outcome.created() || (is_usual && !self.is_in_small_group(record)) {
+        let is_usual = self.effective_group_size(replication, record.settings.initial_group_size)
+            == self.effective_group_size(replication, None);
+        if !outcome.created() || (is_usual && !self.is_in_small_group(replication, record)) {
             return;
         }
         let end = Instant::now() + RESIZE_TIMEOUT;
         while self
-            .next_member_change(GroupId::from_index(record.group))
+            .next_member_change(replication, GroupId::from_index(record.group))
             .is_some()
             && Instant::now() < end
         {

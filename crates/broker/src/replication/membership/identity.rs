@@ -7,6 +7,7 @@ use broker_core::metadata::MetadataChange;
 use cluster::{NodeIdentity, StoredIdentity, UniqueId};
 use serde::{Deserialize, Serialize};
 
+use super::Membership;
 use super::json_file;
 use crate::base::data_dir::{DataDir, IDENTITY};
 use crate::base::error::OpenError;
@@ -64,7 +65,7 @@ pub(crate) fn replace_cluster_id(
     json_file::write(data_dir, IDENTITY, &IdentityFile { node, identity })
 }
 
-impl Replication {
+impl Membership {
     pub(in crate::replication) fn identity(&self) -> &Arc<NodeIdentity> {
         let identity = self.identity.get();
         identity.expect("`prepare` loads it before anything else runs")
@@ -76,8 +77,8 @@ impl Replication {
     }
 
     /// Stores the cluster id of the metadata in the data directory, unless it has one.
-    pub(super) fn adopt_cluster_id(&self) {
-        let agreed = self
+    pub(super) fn adopt_cluster_id(&self, replication: &Replication) {
+        let agreed = replication
             .engine
             .metadata
             .read()
@@ -94,12 +95,15 @@ impl Replication {
 
     /// Proposes a cluster id if there is none and this node has linked with all others. A member
     /// with a history takes only the id of a directory that it has linked with.
-    pub(crate) async fn agree_on_cluster_id(&self) {
-        if self.identity().cluster_id().is_some() || !self.has_linked_with_all() {
+    pub(crate) async fn agree_on_cluster_id(&self, replication: &Replication) {
+        if self.identity().cluster_id().is_some() || !replication.has_linked_with_all() {
             return;
         }
         let id = self.identity().directory_id().to_string().into();
-        if let Err(refusal) = self.apply(&MetadataChange::AssignClusterId { id }).await {
+        if let Err(refusal) = replication
+            .apply(&MetadataChange::AssignClusterId { id })
+            .await
+        {
             tracing::warn!(%refusal, "failed to agree on a cluster id; retrying");
         }
     }

@@ -17,6 +17,7 @@ use broker_core::metadata::{GroupId, MetadataChange};
 use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
+use super::Membership;
 use super::enlargement;
 use super::voters::{change_voters, non_voters};
 use crate::replication::{ClusterMember, Replication};
@@ -62,20 +63,20 @@ impl ClusterNodes {
         }
     }
 
-    pub(in crate::replication) fn set_transport(&self, transport: Arc<TcpTransport>) {
+    pub(super) fn set_transport(&self, transport: Arc<TcpTransport>) {
         let connected = self.transport.set(transport);
         debug_assert!(connected.is_ok(), "the links are opened once");
     }
 
-    pub(in crate::replication) fn ids(&self) -> Vec<NodeId> {
+    pub(super) fn ids(&self) -> Vec<NodeId> {
         self.addresses.read().keys().copied().collect()
     }
 
-    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
+    pub(super) fn address(&self, node: NodeId) -> Option<String> {
         self.addresses.read().get(&node).cloned()
     }
 
-    pub(in crate::replication) fn all(&self) -> Vec<ClusterMember> {
+    pub(super) fn all(&self) -> Vec<ClusterMember> {
         let known = self.addresses.read();
         let members = known.iter().map(|(node, address)| ClusterMember {
             node: node.0,
@@ -108,9 +109,9 @@ impl ClusterNodes {
 /// node is dropped.
 pub(in crate::replication) async fn run_membership_task(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
-        this.tick_membership();
-        this.tick_group_count().await;
-        this.tick_group_recovery().await;
+        this.membership.tick_membership(&this);
+        this.membership.tick_group_count(&this).await;
+        this.membership.tick_group_recovery(&this).await;
         // Only the leader proposes these changes here, so that there is one proposer at a time. A
         // starting node makes its own proposals.
         if !this.context().is_starting()
@@ -118,10 +119,10 @@ pub(in crate::replication) async fn run_membership_task(replication: Weak<Replic
                 .metadata_group()
                 .is_some_and(|group| group.is_leading())
         {
-            this.agree_on_cluster_id().await;
-            this.upgrade_rules().await;
-            this.enable_features().await;
-            this.advance_group_count().await;
+            this.membership.agree_on_cluster_id(&this).await;
+            this.membership.upgrade_rules(&this).await;
+            this.membership.enable_features(&this).await;
+            this.membership.advance_group_count(&this).await;
         }
         let next = this.links.tick_grid().next(TICK_INTERVAL);
         drop(this);
@@ -156,17 +157,36 @@ pub(in crate::replication) async fn forget_other_nodes(weak: Weak<Replication>) 
         );
     }
     if let Some(this) = weak.upgrade() {
-        this.nodes.rejects_peers.store(false, Ordering::Release);
+        this.membership
+            .nodes
+            .rejects_peers
+            .store(false, Ordering::Release);
     }
 }
 
-impl Replication {
+impl Membership {
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
+        self.nodes.address(node)
+    }
+
+    pub(in crate::replication) fn nodes(&self) -> Vec<ClusterMember> {
+        self.nodes.all()
+    }
+
+    pub(in crate::replication) fn node_ids(&self) -> Vec<NodeId> {
+        self.nodes.ids()
+    }
+
+    pub(in crate::replication) fn set_transport(&self, transport: Arc<TcpTransport>) {
+        self.nodes.set_transport(transport);
+    }
+
     /// Updates the node list, the links and the address book from the metadata.
-    pub(crate) fn refresh_nodes(&self) {
-        self.adopt_cluster_id();
-        let metadata = self.engine.metadata.read();
+    pub(crate) fn refresh_nodes(&self, replication: &Replication) {
+        self.adopt_cluster_id(replication);
+        let metadata = replication.engine.metadata.read();
         let roster = metadata.membership();
-        let configured = self.options.members.iter();
+        let configured = replication.options.members.iter();
         let nodes = roster.nodes(configured.map(|member| (NodeId(member.node), &*member.address)));
         let mut nodes: BTreeMap<NodeId, String> = nodes
             .into_iter()
@@ -175,7 +195,7 @@ impl Replication {
         let mut known = self.nodes.addresses.write();
         for (node, address) in known
             .iter()
-            .filter(|(node, _)| self.is_metadata_member(**node))
+            .filter(|(node, _)| self.is_metadata_member(replication, **node))
         {
             if !roster.is_forgotten(*node) {
                 nodes.entry(*node).or_insert_with(|| address.clone());
@@ -197,7 +217,7 @@ impl Replication {
             for (node, address) in &nodes {
                 // Keep a working link. A node that has moved may be connected at an address that
                 // could not be committed yet.
-                if !self.links.is_up(*node) {
+                if !replication.links.is_up(*node) {
                     transport.set_peer(*node, address);
                 }
             }
@@ -205,11 +225,15 @@ impl Replication {
                 transport.remove_peer(node);
             }
             self.address_book
-                .update(self.nodes.all(), self.context().is_starting());
+                .update(self.nodes.all(), replication.context().is_starting());
         }
     }
 
-    pub(crate) fn status_of_peer(&self, node: NodeId) -> PeerStatus {
+    pub(in crate::replication) fn status_of_peer(
+        &self,
+        replication: &Replication,
+        node: NodeId,
+    ) -> PeerStatus {
         if self.nodes.rejects_peers.load(Ordering::Acquire) {
             return PeerStatus::Removed;
         }
@@ -217,31 +241,31 @@ impl Replication {
             return PeerStatus::Member;
         }
         match self.nodes.peer_status(node) {
-            PeerStatus::Unknown if self.is_metadata_member(node) => PeerStatus::Member,
+            PeerStatus::Unknown if self.is_metadata_member(replication, node) => PeerStatus::Member,
             known => known,
         }
     }
 
     /// Returns whether a node is a member of the metadata group, and therefore part of the cluster.
     /// After a start, the entry that records its join may be impossible to commit without its vote.
-    fn is_metadata_member(&self, node: NodeId) -> bool {
-        self.metadata_group().is_some_and(|group| {
+    fn is_metadata_member(&self, replication: &Replication, node: NodeId) -> bool {
+        replication.metadata_group().is_some_and(|group| {
             group.status().members.contains(&node) || group.logged_nodes().contains(&node)
         })
     }
 
     /// Announces this node's address to the others. Members treat that as a request to join, and
     /// nodes that have not joined learn the address.
-    pub(crate) fn announce_address(&self) {
-        if let Some(own) = self.configured_address(self.me()) {
-            self.links.request_join(own);
+    pub(in crate::replication) fn announce_address(&self, replication: &Replication) {
+        if let Some(own) = self.configured_address(replication, replication.me()) {
+            replication.links.request_join(own);
         }
     }
 
     /// Dials each unreachable node alternately at its address from the metadata and at its
     /// configured or last stored address. If all nodes have moved at once, there is no majority
     /// that could commit the new addresses.
-    fn dial_moved_nodes(&self) {
+    fn dial_moved_nodes(&self, replication: &Replication) {
         let Some(transport) = self.nodes.transport.get() else {
             return;
         };
@@ -249,10 +273,12 @@ impl Replication {
         let as_configured = (round / DIALS_PER_ADDRESS).is_multiple_of(2);
         for member in self.nodes.all() {
             let node = NodeId(member.node);
-            if self.links.is_up(node) {
+            if replication.links.is_up(node) {
                 continue;
             }
-            let configured = self.configured_address(node).map(str::to_owned);
+            let configured = self
+                .configured_address(replication, node)
+                .map(str::to_owned);
             let other = configured.or_else(|| self.address_book.address(node));
             let other = other.filter(|_| as_configured);
             transport.set_peer(node, &other.unwrap_or(member.address));
@@ -271,69 +297,76 @@ impl Replication {
         }
     }
 
-    fn configured_address(&self, node: NodeId) -> Option<&str> {
-        let mut members = self.options.members.iter();
+    fn configured_address<'a>(
+        &self,
+        replication: &'a Replication,
+        node: NodeId,
+    ) -> Option<&'a str> {
+        let mut members = replication.options.members.iter();
         let member = members.find(|member| member.node == node.0)?;
         Some(&member.address)
     }
 
     /// Runs one round of membership work: dials unreachable nodes, requests to join if necessary,
     /// and changes the members of the groups that this node leads.
-    fn tick_membership(&self) {
-        self.dial_moved_nodes();
+    fn tick_membership(&self, replication: &Replication) {
+        self.dial_moved_nodes(replication);
 
-        let Some(metadata) = self.metadata_group() else {
+        let Some(metadata) = replication.metadata_group() else {
             return;
         };
         let status = metadata.status();
-        if self.context().is_starting() {
+        if replication.context().is_starting() {
             self.dial_stored_voters(&status.members);
             // A learner may have become a voter while this node was down.
             self.dial_stored_voters(&metadata.logged_nodes());
         }
         self.address_book
-            .update(self.nodes.all(), self.context().is_starting());
-        self.adopt_cluster_id();
+            .update(self.nodes.all(), replication.context().is_starting());
+        self.adopt_cluster_id(replication);
         // The first part of a log can name this node, and none of those that must send the rest.
-        let is_catching_up = !status.votes && self.context().is_starting();
-        let is_member = status.members.contains(&self.me())
-            || non_voters(self, &status.members).contains(&self.me());
+        let is_catching_up = !status.votes && replication.context().is_starting();
+        let is_member = status.members.contains(&replication.me())
+            || non_voters(replication, &status.members).contains(&replication.me());
         let waiting = is_catching_up || !is_member;
         if self.nodes.is_joining.swap(waiting, Ordering::AcqRel) && !waiting {
             // This node has joined, so the metadata replaces the addresses that it learned before.
-            self.refresh_nodes();
+            self.refresh_nodes(replication);
         }
-        let known = self.nodes.address(self.me());
-        if waiting || known.as_deref() != self.configured_address(self.me()) {
-            self.announce_address();
+        let known = self.nodes.address(replication.me());
+        if waiting || known.as_deref() != self.configured_address(replication, replication.me()) {
+            self.announce_address(replication);
         }
-        if self.context().is_starting() {
+        if replication.context().is_starting() {
             return;
         }
         let nodes = self.nodes.ids();
-        if status.leader == Some(self.me()) {
-            self.record_initial_members();
-            change_voters(self, &status, &nodes);
+        if status.leader == Some(replication.me()) {
+            self.record_initial_members(replication);
+            change_voters(replication, &status, &nodes);
         }
         for (number, group) in (1..)
             .map(GroupId)
-            .zip(self.queue_groups())
+            .zip(replication.queue_groups())
             .filter(|(_, group)| group.is_leading())
         {
-            if self.metadata_lease.is_up_to_date()
-                && let Some(change) =
-                    enlargement::advance(self, number, self.next_member_change(number))
+            if replication.metadata_lease.is_up_to_date()
+                && let Some(change) = enlargement::advance(
+                    replication,
+                    number,
+                    self.next_member_change(replication, number),
+                )
             {
-                self.start_member_change(&format!("group {number}"), &**group, change);
+                self.start_member_change(replication, &format!("group {number}"), &**group, change);
             }
         }
     }
 
     /// Records the nodes from the configuration in the metadata, so that nodes that join later need
     /// not be configured with all of them.
-    fn record_initial_members(&self) {
+    fn record_initial_members(&self, replication: &Replication) {
         let founders: Vec<(NodeId, String)> = {
-            let metadata = self.engine.metadata.read();
+            let metadata = replication.engine.metadata.read();
             let roster = metadata.membership();
             let known = self.nodes.addresses.read();
             let unwritten = known
@@ -342,17 +375,22 @@ impl Replication {
             unwritten.map(|(node, at)| (*node, at.clone())).collect()
         };
         for (founder, address) in founders {
-            self.propose_join(founder, &address);
+            self.propose_join(replication, founder, &address);
         }
     }
 
     /// Handles another node's announcement of its address, which is also its request to join.
-    pub(in crate::replication) fn on_join_request(&self, from: NodeId, address: &str) {
+    pub(in crate::replication) fn on_join_request(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        address: &str,
+    ) {
         let nodes = &self.nodes;
         // A node that was removed a moment ago may still be a voter.
         let is_missed = || {
             nodes.address(from).is_none()
-                && self.is_metadata_member(from)
+                && self.is_metadata_member(replication, from)
                 && nodes.peer_status(from) != PeerStatus::Removed
         };
         if nodes.is_joining.load(Ordering::Acquire) || is_missed() {
@@ -360,13 +398,13 @@ impl Replication {
             return;
         }
         if nodes.address(from).as_deref() != Some(address) {
-            self.propose_join(from, address);
+            self.propose_join(replication, from, address);
         }
     }
 
     /// Proposes a change that records a node and its address. At most one such proposal per node is
     /// pending.
-    fn propose_join(&self, from: NodeId, address: &str) {
+    fn propose_join(&self, replication: &Replication, from: NodeId, address: &str) {
         if !self.nodes.pending_joins.lock().insert(from) {
             return;
         }
@@ -375,7 +413,7 @@ impl Replication {
             address: address.into(),
             recall: false,
         };
-        let weak = self.weak_self.clone();
+        let weak = replication.weak_self.clone();
         tokio::spawn(async move {
             let Some(this) = weak.upgrade() else { return };
             match this.apply(&change).await {
@@ -384,7 +422,7 @@ impl Replication {
                     tracing::warn!(node = from.0, %refusal, "failed to add a node to the cluster")
                 }
             }
-            this.nodes.pending_joins.lock().remove(&from);
+            this.membership.nodes.pending_joins.lock().remove(&from);
         });
     }
 }

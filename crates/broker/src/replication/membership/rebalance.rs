@@ -13,6 +13,7 @@ use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Membership;
 use super::group_size;
 use crate::replication::Replication;
 
@@ -75,10 +76,10 @@ fn next_transfer(me: NodeId, groups: &[ObservedGroup]) -> Option<(usize, NodeId)
     moves.min_by_key(|(_, node)| led.get(node).copied())
 }
 
-impl Replication {
+impl Membership {
     /// Transfers one group if this node leads too many and the groups are stable. Called on each
     /// tick.
-    pub(crate) fn tick_rebalance(&self) {
+    pub(in crate::replication) fn tick_rebalance(&self, replication: &Replication) {
         let now = Instant::now();
         let mut seen = self.leader_balancer.0.lock();
         if seen
@@ -88,9 +89,9 @@ impl Replication {
             return;
         }
         seen.checked_at = Some(now);
-        let groups = self.observe_groups();
+        let groups = self.observe_groups(replication);
         // On saturated disks a transfer would pause its group for long, and relieve no disk.
-        if seen.groups != groups || self.context().storage.saturation().is_some() {
+        if seen.groups != groups || replication.context().storage.saturation().is_some() {
             seen.groups = groups;
             seen.stable_since = Some(now);
             return;
@@ -99,23 +100,27 @@ impl Replication {
             .stable_since
             .is_some_and(|since| now >= since + STABLE_PERIOD)
         {
-            self.transfer_one_group(&seen.groups);
+            self.transfer_one_group(replication, &seen.groups);
         }
     }
 
     /// Immediately transfers groups until this node no longer leads too many.
-    pub(crate) fn rebalance_now(&self) {
-        let mut groups = self.observe_groups();
-        while let Some((place, to)) = self.transfer_one_group(&groups) {
+    pub(crate) fn rebalance_now(&self, replication: &Replication) {
+        let mut groups = self.observe_groups(replication);
+        while let Some((place, to)) = self.transfer_one_group(replication, &groups) {
             if let Some(group) = groups.get_mut(place) {
                 group.leader = Some(to);
             }
         }
     }
 
-    fn transfer_one_group(&self, groups: &[ObservedGroup]) -> Option<(usize, NodeId)> {
-        let (place, to) = next_transfer(self.me(), groups)?;
-        let group = self.queue_groups().nth(place)?;
+    fn transfer_one_group(
+        &self,
+        replication: &Replication,
+        groups: &[ObservedGroup],
+    ) -> Option<(usize, NodeId)> {
+        let (place, to) = next_transfer(replication.me(), groups)?;
+        let group = replication.queue_groups().nth(place)?;
         tracing::info!(
             group = place + 1,
             to = to.0,
@@ -131,20 +136,26 @@ impl Replication {
     }
 
     /// Returns the state of all queue groups except the reserved ones, which are usually empty.
-    fn observe_groups(&self) -> Vec<ObservedGroup> {
-        let usual = group_size::reserved_groups(self.used_group_count()).start;
-        self.queue_groups()
+    fn observe_groups(&self, replication: &Replication) -> Vec<ObservedGroup> {
+        let usual = group_size::reserved_groups(self.used_group_count(replication)).start;
+        replication
+            .queue_groups()
             .take(usual as usize)
             .map(|group| {
                 let status = group.status();
                 let online = status.members.iter().copied();
-                let slow = online.clone().filter(|node| self.is_slow(*node)).collect();
+                let slow = online
+                    .clone()
+                    .filter(|node| replication.is_slow(*node))
+                    .collect();
                 ObservedGroup {
                     leader: status.leader,
                     members: status.members.len(),
                     slow,
                     online: online
-                        .filter(|node| *node == self.me() || self.can_lead(*node))
+                        .filter(|node| {
+                            *node == replication.me() || self.can_lead(replication, *node)
+                        })
                         .collect(),
                 }
             })

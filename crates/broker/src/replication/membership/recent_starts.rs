@@ -17,7 +17,7 @@ pub(super) struct RecentStarts(BTreeMap<NodeId, (u64, Instant)>);
 impl RecentStarts {
     pub(super) fn update(&mut self, replication: &Replication) {
         let earlier = std::mem::take(&mut self.0);
-        for node in replication.nodes.ids() {
+        for node in replication.membership.node_ids() {
             let epoch = replication.epoch_of(node);
             if !epoch.has_ended && !replication.is_unreachable(node) {
                 let known = earlier

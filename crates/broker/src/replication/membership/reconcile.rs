@@ -7,6 +7,7 @@ use broker_core::metadata::GroupId;
 use broker_core::placement::Zones;
 use cluster::{GroupStatus, MemberChange, NodeId, ReplicaGroup};
 
+use super::Membership;
 use super::group_size::reserved_groups;
 use crate::replication::Replication;
 
@@ -34,31 +35,41 @@ pub(super) fn next_change(
         .map(MemberChange::Add)
 }
 
-impl Replication {
+impl Membership {
     /// Returns the next membership change for a queue group. This includes shrinking a reserved
     /// group that has more members than its queues ask for.
-    pub(super) fn next_member_change(&self, number: GroupId) -> Option<MemberChange> {
-        let status = self.group(number)?.status();
-        let demand = self.group_targets().get(&number).copied();
-        let size = demand.map_or(self.effective_group_size(None), |demand| demand.size);
-        let roster = self.engine.metadata.read().membership().clone();
-        let may_join =
-            |other: NodeId| !self.is_unreachable(other) && roster.may_auto_add(number, other);
+    pub(super) fn next_member_change(
+        &self,
+        replication: &Replication,
+        number: GroupId,
+    ) -> Option<MemberChange> {
+        let status = replication.group(number)?.status();
+        let demand = self.group_targets(replication).get(&number).copied();
+        let size = demand.map_or(self.effective_group_size(replication, None), |demand| {
+            demand.size
+        });
+        let roster = replication.engine.metadata.read().membership().clone();
+        let may_join = |other: NodeId| {
+            !replication.is_unreachable(other) && roster.may_auto_add(number, other)
+        };
         let load = |other| {
-            self.queue_groups()
+            replication
+                .queue_groups()
                 .filter(|group| group.status().members.contains(&other))
                 .count()
         };
-        let zones = self.engine.metadata.read().zones();
+        let zones = replication.engine.metadata.read().zones();
         next_change(&status, &self.nodes.ids(), size, may_join, load, &zones).or_else(|| {
-            let is_spare = reserved_groups(self.used_group_count()).contains(&number.index()?);
-            let has_surplus = size < self.effective_group_size(None) && status.members.len() > size;
+            let is_spare =
+                reserved_groups(self.used_group_count(replication)).contains(&number.index()?);
+            let has_surplus =
+                size < self.effective_group_size(replication, None) && status.members.len() > size;
             let home = demand
                 .filter(|_| is_spare && has_surplus && roster.may_auto_remove(number))?
                 .home;
             let worth = |member: &NodeId| {
                 (
-                    *member == self.me() || self.can_lead(*member),
+                    *member == replication.me() || self.can_lead(replication, *member),
                     *member == home,
                     Reverse(zones.peers(*member, &status.members)),
                     Some(*member) == status.leader,
@@ -75,11 +86,16 @@ impl Replication {
 
     /// Returns whether reconciliation would undo a change that leaves a queue group with this many
     /// members, or interfere with it.
-    pub(crate) fn resists_member_count(&self, number: GroupId, count: usize) -> bool {
-        let usual = self.effective_group_size(None);
-        let target = self.group_targets().get(&number).copied();
+    pub(crate) fn resists_member_count(
+        &self,
+        replication: &Replication,
+        number: GroupId,
+        count: usize,
+    ) -> bool {
+        let usual = self.effective_group_size(replication, None);
+        let target = self.group_targets(replication).get(&number).copied();
         let size = target.map_or(usual, |target| target.size);
-        let metadata = self.engine.metadata.read();
+        let metadata = replication.engine.metadata.read();
         let would_shrink = metadata.members_to_restore(number).is_some()
             || (count > size && metadata.membership().is_enlarged(number));
         count < size || size < usual || would_shrink
@@ -89,12 +105,13 @@ impl Replication {
     /// and the next leader removes it.
     pub(super) fn start_member_change<C>(
         &self,
+        replication: &Replication,
         what: &str,
         group: &dyn ReplicaGroup<C>,
         change: MemberChange,
     ) {
-        if change == MemberChange::Remove(self.me()) {
-            self.start_transfer(group);
+        if change == MemberChange::Remove(replication.me()) {
+            self.start_transfer(replication, group);
             return;
         }
         tracing::info!(

@@ -4,6 +4,7 @@
 use broker_core::metadata::{GroupId, QueueId};
 use cluster::NodeId;
 
+use super::Membership;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
 use crate::replication::Replication;
@@ -49,41 +50,55 @@ pub(in crate::replication) fn local_replica_status(
     })
 }
 
-impl Replication {
+impl Membership {
     /// Returns the members of a group as its leader has committed them. Returns `None` while there
     /// is no leader or a change is uncommitted.
-    pub(crate) async fn committed_members(&self, group: GroupId) -> Option<Vec<NodeId>> {
-        let (own, leader) = (self.group(group)?, self.failover.group_leader(self, group)?);
-        if leader == self.me() {
+    pub(crate) async fn committed_members(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+    ) -> Option<Vec<NodeId>> {
+        let (own, leader) = (
+            replication.group(group)?,
+            replication.failover.group_leader(replication, group)?,
+        );
+        if leader == replication.me() {
             return own.committed_members();
         }
         let call = Call::CommittedMembers { group };
-        match self.call(leader, QueueId(0), call).await? {
+        match replication.call(leader, QueueId(0), call).await? {
             CallResponse::CommittedMembers(members) => members,
             _ => None,
         }
     }
 
-    pub(in crate::replication) fn serve_committed_members(&self, group: GroupId) -> CallResponse {
-        let members = self.group(group).and_then(|own| own.committed_members());
+    pub(in crate::replication) fn serve_committed_members(
+        &self,
+        replication: &Replication,
+        group: GroupId,
+    ) -> CallResponse {
+        let members = replication
+            .group(group)
+            .and_then(|own| own.committed_members());
         CallResponse::CommittedMembers(members)
     }
 
     /// Asks another node to rebalance the groups that it leads.
-    pub(crate) fn request_rebalance(&self, node: NodeId) {
+    pub(crate) fn request_rebalance(&self, replication: &Replication, node: NodeId) {
         // A failed send can be ignored, because a node that is down leads nothing.
-        let _ = self.send_unreliably(node, &Wire::Rebalance);
+        let _ = replication.send_unreliably(node, &Wire::Rebalance);
     }
 
     pub(crate) async fn replica_status(
         &self,
+        replication: &Replication,
         node: NodeId,
         queue: &Queue,
     ) -> Option<ReplicaStatus> {
-        if node == self.me() {
-            return local_replica_status(self.context(), queue);
+        if node == replication.me() {
+            return local_replica_status(replication.context(), queue);
         }
-        match self.call(node, queue.id, Call::ReplicaStatus).await {
+        match replication.call(node, queue.id, Call::ReplicaStatus).await {
             Some(CallResponse::ExtendedReplicaStatus {
                 term,
                 last_index,

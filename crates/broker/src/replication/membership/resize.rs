@@ -65,7 +65,7 @@ impl<'a> ResizeView<'a> {
             .membership()
             .resize()
             .clone();
-        let nodes = replication.nodes.ids();
+        let nodes = replication.membership.node_ids();
         let mut statements = Statements::new();
         for node in nodes
             .iter()
@@ -120,7 +120,9 @@ impl<'a> ResizeView<'a> {
             && !matches!(change, MemberChange::Add(node) if !starts.can_vote(node))
         {
             if change == MemberChange::Remove(me) {
-                self.replication.start_transfer(&**group);
+                self.replication
+                    .membership
+                    .start_transfer(self.replication, &**group);
             } else if let Err(error) = group.change_members(change) {
                 tracing::debug!(%error, "failed to move a replica; retrying");
             }
@@ -208,7 +210,11 @@ impl<'a> ResizeView<'a> {
 
     /// Returns the committed members of all groups, if every leader has answered.
     async fn placement(&self) -> Option<Placement> {
-        let groups = Vec::from_iter(GroupId::up_to(self.replication.used_group_count()));
+        let groups = Vec::from_iter(GroupId::up_to(
+            self.replication
+                .membership
+                .used_group_count(self.replication),
+        ));
         let queries = Vec::from_iter(groups.iter().map(|group| self.members_of(*group)));
         let answers = join_all(queries).await;
         let pairs = groups.into_iter().zip(answers);
@@ -218,7 +224,11 @@ impl<'a> ResizeView<'a> {
     }
 
     async fn members_of(&self, group: GroupId) -> Option<BTreeSet<NodeId>> {
-        let members = self.replication.committed_members(group).await?;
+        let members = self
+            .replication
+            .membership
+            .committed_members(self.replication, group)
+            .await?;
         Some(members.into_iter().collect())
     }
 }

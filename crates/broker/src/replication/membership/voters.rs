@@ -40,7 +40,8 @@ pub(super) fn change_voters(this: &Replication, status: &GroupStatus, nodes: &[N
     );
     let is_forgotten = |node: &NodeId| !nodes.contains(node);
     if let Some(change) = change.or_else(|| next_demotion(this, &status.members, &surplus)) {
-        this.start_member_change("metadata", &**group, change);
+        this.membership
+            .start_member_change(this, "metadata", &**group, change);
     } else if let Some(node) = group.logged_nodes().into_iter().find(is_forgotten) {
         group.remove_learner(node);
     }

@@ -73,10 +73,11 @@ fn next_move(this: &Replication) -> Option<ReplicaMove> {
     if roster.resize().is_active() {
         return None;
     }
-    let mut candidates = BTreeSet::from_iter(this.nodes.ids());
+    let mut candidates = BTreeSet::from_iter(this.membership.node_ids());
     // A node without a zone may be about to get one.
-    candidates
-        .retain(|node| zones.of(*node).is_some() && (*node == this.me() || this.can_lead(*node)));
+    candidates.retain(|node| {
+        zones.of(*node).is_some() && (*node == this.me() || this.membership.can_lead(this, *node))
+    });
     let members = this
         .used_groups()
         .map(|group| BTreeSet::from_iter(group.status().members));
@@ -97,10 +98,12 @@ fn is_settled(this: &Replication, group: GroupId) -> bool {
     let Some(members) = this.group(group).and_then(|own| own.committed_members()) else {
         return false;
     };
-    let target = this.group_targets().get(&group).copied();
-    let size = target.map_or(this.effective_group_size(None), |target| target.size);
+    let target = this.membership.group_targets(this).get(&group).copied();
+    let size = target.map_or(this.membership.effective_group_size(this, None), |target| {
+        target.size
+    });
     // An operator who replaces a member adds the new one first.
     members.len() != size + 1
         && !members.iter().any(|node| this.is_unreachable(*node))
-        && this.next_member_change(group).is_none()
+        && this.membership.next_member_change(this, group).is_none()
 }

@@ -79,7 +79,7 @@ impl Proxy {
         };
         // A transient delayed exchange keeps each message on the node that it was published to.
         if queue.is_delay_store() && matches!(queue.driver, QueueDriver::Transient) {
-            return replication.nodes.ids();
+            return replication.membership.node_ids();
         }
         match replication.queue_leader(&queue) {
             Leader::Local => vec![replication.me()],

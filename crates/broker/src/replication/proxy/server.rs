@@ -110,7 +110,11 @@ impl Proxy {
     ) -> CallResponse {
         match call {
             Call::ReplicaStatus => return self.serve_replica_status(replication, queue),
-            Call::CommittedMembers { group } => return replication.serve_committed_members(group),
+            Call::CommittedMembers { group } => {
+                return replication
+                    .membership
+                    .serve_committed_members(replication, group);
+            }
             Call::CurrentCounts(queues) => return self.serve_current_counts(replication, &queues),
             Call::HasRequester(name) => {
                 let consumers = replication

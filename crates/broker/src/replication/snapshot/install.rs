@@ -56,9 +56,11 @@ pub(super) fn install_metadata(
     forget_exchanges(replication);
     context.firehose.update(&engine.metadata.read());
     context.stats.audit.update(&engine.metadata.read());
-    replication.refresh_nodes();
-    replication.require_enabled_features();
-    replication.group_counts.adopt(&replication.engine);
+    replication.membership.refresh_nodes(replication);
+    replication.membership.require_enabled_features(replication);
+    replication
+        .membership
+        .adopt_group_count(&replication.engine);
     replication
         .failover
         .end_deliveries_of_recovering_groups(replication);
