@@ -73,7 +73,7 @@ use self::early_batches::EarlyBatches;
 use self::failover::Failover;
 use self::gossip::Gossip;
 use self::inherited_links::InheritedLinks;
-use self::lease::{barrier, grant, renew};
+use self::lease::Lease;
 use self::membership::Membership;
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::Proxy;
@@ -120,9 +120,7 @@ pub(crate) struct Replication {
     epochs: epochs::Epochs,
     deletions: deletion::Deletions,
 
-    apply_barrier: barrier::ApplyBarrier,
-    granted_leases: grant::GrantedLeases,
-    pub(crate) metadata_lease: renew::MetadataLease,
+    pub(crate) lease: Lease,
     pub(crate) gossip: Arc<Gossip>,
     pub(crate) inherited_links: InheritedLinks,
     pub(crate) query_handler: OnceLock<Arc<dyn peer_query::QueryHandler>>,
@@ -177,9 +175,7 @@ impl Replication {
             epochs: Default::default(),
             deletions: Default::default(),
 
-            apply_barrier: barrier::ApplyBarrier::default(),
-            granted_leases: grant::GrantedLeases::default(),
-            metadata_lease: renew::MetadataLease::default(),
+            lease: Lease::default(),
             gossip: Arc::default(),
             inherited_links: InheritedLinks::default(),
         }

@@ -89,7 +89,7 @@ impl Replication {
         let is_certain = if why == QueueDeleteReason::Expired {
             self.knows_all_consumers()
         } else {
-            self.metadata_lease.is_up_to_date()
+            self.lease.is_up_to_date()
         };
         let round = self.engine.metadata.read().deletion_round();
         let mut state = self.deletions.0.lock();

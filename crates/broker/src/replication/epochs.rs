@@ -106,7 +106,7 @@ impl Replication {
                 own.stable_for >= REATTACH_TIME && (own.silent_for.is_zero() || has_ended)
             })
         };
-        self.metadata_lease.is_up_to_date() && others.iter().all(is_stable)
+        self.lease.is_up_to_date() && others.iter().all(is_stable)
     }
 
     /// Returns whether the cluster has given up on this node's clients, or is about to.
@@ -117,7 +117,7 @@ impl Replication {
     /// Fails if a request should not wait for other nodes. A node that is out of service but reaches the
     /// majority, as after a restart, is about to begin its next epoch.
     pub(crate) fn check_in_service(&self) -> Result<(), Refusal> {
-        if self.is_out_of_service() && self.metadata_lease.is_cut_off() {
+        if self.is_out_of_service() && self.lease.is_cut_off() {
             return Err(Refusal::NodeOutOfService);
         }
         Ok(())
@@ -143,7 +143,7 @@ impl Replication {
     /// fell silent instead of refusing their connections.
     pub(crate) async fn leave(&self) {
         self.epochs.is_leaving.store(true, Ordering::Release);
-        if self.has_epochs() && self.metadata_lease.is_up_to_date() {
+        if self.has_epochs() && self.lease.is_up_to_date() {
             let (node, number) = (self.me(), self.epoch_of(self.me()).number);
             let step = EpochChange::End { node, number };
             let ended = self.engine.propose(&MetadataChange::ChangeEpochs { step });
@@ -190,7 +190,7 @@ impl Replication {
         let views = others
             .iter()
             .map(|node| (*node, links.is_connected(*node), links.has_session(*node)));
-        let (views, has_lease) = (Vec::from_iter(views), self.metadata_lease.is_up_to_date());
+        let (views, has_lease) = (Vec::from_iter(views), self.lease.is_up_to_date());
         let mut state = self.epochs.state.lock();
         let step = (now - state.ticked_at.replace(now).unwrap_or(now)).min(STEP_MAX);
         let count = |time: &mut Duration, goes_on: bool| {

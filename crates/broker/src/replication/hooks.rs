@@ -101,7 +101,7 @@ impl ClusterHooks for Replication {
     }
 
     fn is_live_peer(&self, node: NodeId) -> bool {
-        let may_be_cut_off = || self.has_epochs() && !self.metadata_lease.is_up_to_date();
+        let may_be_cut_off = || self.has_epochs() && !self.lease.is_up_to_date();
         node != self.me()
             && self.membership.address(node).is_some()
             && (self.links.has_session(node) || may_be_cut_off())
@@ -162,7 +162,7 @@ impl ClusterHooks for Replication {
     }
 
     fn is_up_to_date(&self) -> bool {
-        self.metadata_lease.is_up_to_date()
+        self.lease.is_up_to_date()
     }
 }
 

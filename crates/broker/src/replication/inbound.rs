@@ -297,13 +297,17 @@ impl Replication {
             } => self
                 .proxy
                 .on_channel_client(channel_id, channel_number, client_name),
-            Wire::MetadataApplied { index } => self.apply_barrier.pass([from], index),
-            Wire::WithoutLease { index, nodes } => self.apply_barrier.pass(nodes, index),
-            Wire::LeaseRequest { requested_ms } => self.on_lease_request(from, requested_ms),
+            Wire::MetadataApplied { index } => self.lease.pass_barrier([from], index),
+            Wire::WithoutLease { index, nodes } => self.lease.pass_barrier(nodes, index),
+            Wire::LeaseRequest { requested_ms } => {
+                self.lease.on_lease_request(self, from, requested_ms)
+            }
             Wire::LeaseGrant {
                 requested_ms,
                 last_index,
-            } => self.on_lease_grant(from, requested_ms, last_index),
+            } => self
+                .lease
+                .on_lease_grant(self, from, requested_ms, last_index),
             Wire::DirectReplyTo { name, message } => self.engine.direct_replies.deliver_local(
                 &self.engine,
                 &name,

@@ -29,7 +29,15 @@
 //! missed change could have routed differently. It first marks where its classic queues' new messages
 //! begin (`mark`), because a missed change may have deleted those queues.
 
-pub(crate) mod barrier;
-pub(crate) mod grant;
+mod barrier;
+mod grant;
 mod mark;
-pub(crate) mod renew;
+mod renew;
+
+/// This node's lease, the leases that it has granted, and the changes that wait for other nodes.
+#[derive(Default)]
+pub(crate) struct Lease {
+    apply_barrier: barrier::ApplyBarrier,
+    granted_leases: grant::GrantedLeases,
+    metadata_lease: renew::MetadataLease,
+}

@@ -36,7 +36,7 @@ impl Replication {
             .engine
             .commit(placed.as_ref().unwrap_or(change), author)
             .await?;
-        self.wait_for_apply_barrier(index).await;
+        self.lease.wait_for_apply_barrier(self, index).await;
         self.membership.wait_for_group_size(self, &outcome).await;
         Ok(outcome)
     }
@@ -95,7 +95,9 @@ impl StateMachine for ReplicatedMetadata {
         {
             context.fail(&error.to_string());
         }
-        replication.notify_applied(proposing_nodes(&entry.payload), &entry);
+        replication
+            .lease
+            .notify_applied(&replication, proposing_nodes(&entry.payload), &entry);
         Bytes::new()
     }
 

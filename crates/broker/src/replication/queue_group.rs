@@ -270,7 +270,7 @@ impl StateMachine for ReplicatedGroup {
             return false;
         };
         if !is_leader {
-            return !replication.metadata_lease.is_up_to_date();
+            return !replication.lease.is_up_to_date();
         }
         let metadata = replication.metadata_group();
         replication.context().is_starting()

@@ -48,7 +48,7 @@ impl Replication {
     }
 
     pub(super) fn report_remote_outcomes(&self, completions: &[Completion], answer: &[u32]) {
-        let may_be_misrouted = !answer.is_empty() && self.metadata_lease.was_cut_off_recently();
+        let may_be_misrouted = !answer.is_empty() && self.lease.was_cut_off_recently();
         let Failures { rejected, lost } = Failures::of(answer, may_be_misrouted);
         let mut end = 0;
         for completion in completions {

@@ -78,7 +78,7 @@ impl Replication {
         self.membership.identity().set_blank(last_index == Some(0));
         self.inherited_links
             .set_started_blank(last_index == Some(0));
-        self.load_mark();
+        self.lease.load_mark(self);
         self.membership.require_enabled_features(self);
         self.membership.adopt_group_count(&self.engine);
         runtime.block_on(async {

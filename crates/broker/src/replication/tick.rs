@@ -9,7 +9,7 @@ impl Replication {
     pub(crate) fn is_steady(&self) -> bool {
         let mut others = self.other_nodes().into_iter();
         others.all(|node| self.links.is_connected(node))
-            && self.metadata_lease.is_renewed_on_time()
+            && self.lease.is_renewed_on_time()
             && !self.is_out_of_service()
             && !self.context().leaders.clock.is_clock_in_doubt()
             && !self.engine.maintenance.is_drained()
@@ -29,7 +29,7 @@ impl Replication {
         self.tick_comparisons();
         self.release_replayed_batches();
         self.gossip.tick(self);
-        self.tick_lease(is_quiet);
+        self.lease.tick_lease(self, is_quiet);
         for group in self.queue_groups() {
             group.machine().lost_results.tick(self);
         }

@@ -181,7 +181,7 @@ impl Node {
     pub(crate) fn is_cut_off(&self) -> bool {
         self.replication
             .as_deref()
-            .is_some_and(|replication| replication.metadata_lease.is_cut_off())
+            .is_some_and(|replication| replication.lease.is_cut_off())
     }
 
     /// Refuses a client's request that needs a majority, if this node has lacked one for too long.
@@ -195,13 +195,13 @@ impl Node {
     pub(crate) fn is_catching_up(&self) -> bool {
         self.replication
             .as_deref()
-            .is_some_and(|replication| replication.metadata_lease.is_catching_up())
+            .is_some_and(|replication| replication.lease.is_catching_up())
     }
 
     /// Waits until the node is up to date or cut off.
     pub(crate) async fn caught_up(&self) {
         if let Some(replication) = &self.replication {
-            replication.metadata_lease.wait().await;
+            replication.lease.wait().await;
         }
     }
 }

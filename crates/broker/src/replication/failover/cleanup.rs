@@ -99,7 +99,7 @@ impl Failover {
     /// Deletes the exclusive queues that have outlived their connections. The deletion at the close
     /// fails without a majority, and a declaration that is retried can be committed after it.
     fn end_closed_connections(&self, replication: &Replication) {
-        if !replication.metadata_lease.is_up_to_date() {
+        if !replication.lease.is_up_to_date() {
             return;
         }
         let metadata = replication.engine.metadata.read();

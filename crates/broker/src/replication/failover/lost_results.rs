@@ -101,7 +101,7 @@ impl LostResults {
 
     /// Returns the answer that stands for the leader's (`format::outcome`), or `None` to wait.
     fn decide(&self, replication: &Replication, batch: &UndecidedBatch) -> Option<Vec<u32>> {
-        let lease = &replication.metadata_lease;
+        let lease = &replication.lease;
         let has_lease = lease.was_renewed_after(batch.committed_by.into());
         if !has_lease && !lease.is_cut_off() && !replication.is_stopping() {
             return None;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+use super::Lease;
 use super::grant::LEASE_EXPIRED_AFTER;
 use crate::base::wait::until;
 use crate::replication::Replication;
@@ -29,7 +30,7 @@ pub(in crate::replication) struct ApplyBarrier {
 impl ApplyBarrier {
     /// Records that these nodes have applied the change at `index`, or cannot get a lease before
     /// they do.
-    pub(in crate::replication) fn pass(&self, nodes: impl IntoIterator<Item = NodeId>, index: u64) {
+    pub(super) fn pass(&self, nodes: impl IntoIterator<Item = NodeId>, index: u64) {
         let mut known = self.passed.lock();
         for node in nodes {
             let last = known.entry(node).or_default();
@@ -40,15 +41,28 @@ impl ApplyBarrier {
     }
 }
 
-impl Replication {
+impl Lease {
+    /// See [`ApplyBarrier::pass`].
+    pub(in crate::replication) fn pass_barrier(
+        &self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        index: u64,
+    ) {
+        self.apply_barrier.pass(nodes, index);
+    }
+
     /// Waits until no other node can hold a lease without having applied the change at `index`,
     /// which this node proposed.
-    pub(crate) async fn wait_for_apply_barrier(&self, index: u64) {
+    pub(in crate::replication) async fn wait_for_apply_barrier(
+        &self,
+        replication: &Replication,
+        index: u64,
+    ) {
         let all_applied = until(&self.apply_barrier.changed, || {
-            self.awaited_nodes(index).is_empty()
+            self.awaited_nodes(replication, index).is_empty()
         });
         if timeout(LEASE_EXPIRED_AFTER, all_applied).await.is_err() {
-            for node in self.awaited_nodes(index) {
+            for node in self.awaited_nodes(replication, index) {
                 tracing::info!(
                     node = node.0,
                     index,
@@ -58,8 +72,8 @@ impl Replication {
         }
     }
 
-    fn awaited_nodes(&self, index: u64) -> Vec<NodeId> {
-        let mut others = self.other_nodes();
+    fn awaited_nodes(&self, replication: &Replication, index: u64) -> Vec<NodeId> {
+        let mut others = replication.other_nodes();
         let known = self.apply_barrier.passed.lock();
         others.retain(|node| known.get(node).is_none_or(|last| *last < index));
         others
@@ -67,23 +81,28 @@ impl Replication {
 
     /// Notifies the nodes that proposed the changes of an entry that this node has applied it. The
     /// leader also tells them which nodes hold no lease and need not be waited for.
-    pub(crate) fn notify_applied(&self, proposers: BTreeSet<u64>, entry: &CommittedEntry) {
+    pub(in crate::replication) fn notify_applied(
+        &self,
+        replication: &Replication,
+        proposers: BTreeSet<u64>,
+        entry: &CommittedEntry,
+    ) {
         let index = entry.index;
         let without_lease = if entry.leading {
-            self.nodes_without_lease()
+            self.nodes_without_lease(replication)
         } else {
             Vec::new()
         };
         for proposer in proposers.into_iter().map(NodeId) {
-            if proposer == self.me() {
+            if proposer == replication.me() {
                 self.apply_barrier
                     .pass(without_lease.iter().copied(), index);
                 continue;
             }
-            self.send_to(proposer, &Wire::MetadataApplied { index });
+            replication.send_to(proposer, &Wire::MetadataApplied { index });
             if !without_lease.is_empty() {
                 let nodes = without_lease.clone();
-                self.send_to(proposer, &Wire::WithoutLease { index, nodes });
+                replication.send_to(proposer, &Wire::WithoutLease { index, nodes });
             }
         }
     }

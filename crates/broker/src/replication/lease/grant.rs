@@ -11,6 +11,7 @@ use cluster::{NodeId, ReplicaGroup};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::Lease;
 use crate::replication::Replication;
 use crate::replication::protocol::Wire;
 
@@ -55,10 +56,15 @@ impl GrantedLeases {
     }
 }
 
-impl Replication {
+impl Lease {
     /// Handles a lease request, which may come from this node itself.
-    pub(in crate::replication) fn on_lease_request(&self, from: NodeId, requested_ms: u64) {
-        let Some(metadata) = self
+    pub(in crate::replication) fn on_lease_request(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        requested_ms: u64,
+    ) {
+        let Some(metadata) = replication
             .metadata_group()
             .filter(|group| group.has_quorum_lease())
         else {
@@ -69,10 +75,10 @@ impl Replication {
         // Read after the grant is recorded, so that the index covers every change for which the
         // node was reported to hold no lease.
         let last_index = metadata.status().last_index;
-        if from == self.me() {
-            return self.on_lease_grant(from, requested_ms, last_index);
+        if from == replication.me() {
+            return self.on_lease_grant(replication, from, requested_ms, last_index);
         }
-        self.send_unreliably(
+        replication.send_unreliably(
             from,
             &Wire::LeaseGrant {
                 requested_ms,
@@ -83,12 +89,12 @@ impl Replication {
 
     /// Returns the other nodes that hold no lease, and so cannot get one before they have applied
     /// everything that is in the log now. Only meaningful on the leader.
-    pub(super) fn nodes_without_lease(&self) -> Vec<NodeId> {
-        let Some(metadata) = self.metadata_group() else {
+    pub(super) fn nodes_without_lease(&self, replication: &Replication) -> Vec<NodeId> {
+        let Some(metadata) = replication.metadata_group() else {
             return Vec::new();
         };
         let (term, now) = (metadata.status().term, Instant::now());
-        let mut others = self.other_nodes();
+        let mut others = replication.other_nodes();
         others.retain(|node| !self.granted_leases.may_hold_lease(term, *node, now));
         others
     }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 
 use serde::{Deserialize, Serialize};
 
+use super::Lease;
 use crate::base::data_dir::CUT_OFF;
 use crate::log::LOCAL_GROUP;
 use crate::queue::QueueDriver;
@@ -29,11 +30,11 @@ struct StoredMark {
     local_index: u64,
 }
 
-impl Replication {
+impl Lease {
     /// Restores the mark of the previous run. Call it before any metadata change is applied.
-    pub(in crate::replication) fn load_mark(&self) {
-        self.engine.unleased.announce_files();
-        let dir = &self.context().data_dir;
+    pub(in crate::replication) fn load_mark(&self, replication: &Replication) {
+        replication.engine.unleased.announce_files();
+        let dir = &replication.context().data_dir;
         let local_index = match json_file::read::<StoredMark>(dir, CUT_OFF) {
             Ok(None) => return,
             Ok(Some(stored)) => stored.local_index,
@@ -44,25 +45,25 @@ impl Replication {
                 0
             }
         };
-        self.engine.mark_unleased(local_index);
+        replication.engine.mark_unleased(local_index);
         self.metadata_lease.set_mark_state(MarkState::Unverified);
     }
 
     /// Sets the mark after this entry of the local group's log. Blocks.
-    pub(super) fn set_mark(&self, local_index: u64) -> MarkState {
-        let local_index = self.engine.mark_unleased(local_index);
-        let (context, durable) = (self.context(), QueueDriver::Logged(LOCAL_GROUP));
+    pub(super) fn set_mark(&self, replication: &Replication, local_index: u64) -> MarkState {
+        let local_index = replication.engine.mark_unleased(local_index);
+        let (context, durable) = (replication.context(), QueueDriver::Logged(LOCAL_GROUP));
         let mut drivers = context.queues.drivers();
         if !drivers.any(|(_, driver)| driver == durable) {
             return MarkState::Complete;
         }
-        if self.is_stopping() {
+        if replication.is_stopping() {
             return MarkState::Unverified;
         }
         let why = match json_file::write(&context.data_dir, CUT_OFF, &StoredMark { local_index }) {
             // After a restart, a snapshot may replace the log that declares the queues. Only those
             // in a checkpoint are loaded by then, and can have their messages saved.
-            Ok(()) => match checkpoint_now(self) {
+            Ok(()) => match checkpoint_now(replication) {
                 Ok(_) => return MarkState::Complete,
                 Err(error) => error.to_string(),
             },
@@ -74,16 +75,16 @@ impl Replication {
                 ),
             },
         };
-        if !self.is_stopping() {
+        if !replication.is_stopping() {
             context.fail(&why);
         }
         MarkState::Unverified
     }
 
     /// Clears the mark. Blocks.
-    pub(super) fn clear_mark(&self) -> MarkState {
-        self.engine.unleased.clear_mark();
-        let dir = &self.context().data_dir;
+    pub(super) fn clear_mark(&self, replication: &Replication) -> MarkState {
+        replication.engine.unleased.clear_mark();
+        let dir = &replication.context().data_dir;
         if dir.contains(CUT_OFF)
             && let Err(error) = dir.remove(CUT_OFF)
         {

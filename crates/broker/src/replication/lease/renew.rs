@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::Lease;
 use super::grant::LEASE_DURATION;
 use super::mark::MarkState;
 use crate::base::wait::until;
@@ -190,72 +191,110 @@ impl MetadataLease {
 
     /// Returns whether this node holds a lease, and so has applied every change that any node has
     /// acknowledged.
-    pub(crate) fn is_up_to_date(&self) -> bool {
+    pub(super) fn is_up_to_date(&self) -> bool {
         !self.is_catching_up() && !self.is_cut_off()
     }
 
     /// Returns whether the last renewal was granted in time, and is in effect.
-    pub(in crate::replication) fn is_renewed_on_time(&self) -> bool {
+    pub(super) fn is_renewed_on_time(&self) -> bool {
         let state = self.state.lock();
         state.pending_grant.is_none() && state.is_younger_than(RENEWAL_LATE_AFTER, Instant::now())
     }
 
     /// Returns whether the client requests received so far must wait for
     /// [`Self::wait`].
-    pub(crate) fn is_catching_up(&self) -> bool {
+    pub(super) fn is_catching_up(&self) -> bool {
         let state = self.state.lock();
         !state.is_younger_than(LEASE_DURATION, Instant::now()) && !state.is_cut_off()
     }
 
     /// Waits until the node is up to date or cut off, which takes [`CATCHING_UP_MAX`] at most, or
     /// until a slow disk has stored the mark.
-    pub(crate) async fn wait(&self) {
+    pub(super) async fn wait(&self) {
         until(&self.changed, || !self.is_catching_up()).await;
     }
 
     /// Returns whether this node has applied every change that was committed at this time.
-    pub(crate) fn was_renewed_after(&self, time: Instant) -> bool {
+    fn was_renewed_after(&self, time: Instant) -> bool {
         self.state.lock().lease_start >= Some(time)
     }
 
     /// Returns whether the node serves although it may have missed changes.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub(super) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Ordering::Acquire)
     }
 
     /// Returns whether a batch that is answered now may have been routed while the node was cut off.
-    pub(crate) fn was_cut_off_recently(&self) -> bool {
+    pub(super) fn was_cut_off_recently(&self) -> bool {
         let state = self.state.lock();
         let is_recent = |at: Instant| at.elapsed() < STALE_BATCH_AGE_MAX;
         state.is_cut_off() || state.cut_off_at.is_some_and(is_recent)
     }
 }
 
-impl Replication {
+impl Lease {
+    /// See [`MetadataLease::is_cut_off`].
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.metadata_lease.is_cut_off()
+    }
+
+    /// See [`MetadataLease::is_catching_up`].
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.metadata_lease.is_catching_up()
+    }
+
+    /// See [`MetadataLease::wait`].
+    pub(crate) async fn wait(&self) {
+        self.metadata_lease.wait().await;
+    }
+
+    /// See [`MetadataLease::is_renewed_on_time`].
+    pub(in crate::replication) fn is_renewed_on_time(&self) -> bool {
+        self.metadata_lease.is_renewed_on_time()
+    }
+
+    /// See [`MetadataLease::is_up_to_date`].
+    pub(in crate::replication) fn is_up_to_date(&self) -> bool {
+        self.metadata_lease.is_up_to_date()
+    }
+
+    /// See [`MetadataLease::was_cut_off_recently`].
+    pub(in crate::replication) fn was_cut_off_recently(&self) -> bool {
+        self.metadata_lease.was_cut_off_recently()
+    }
+
+    /// See [`MetadataLease::was_renewed_after`].
+    pub(in crate::replication) fn was_renewed_after(&self, time: Instant) -> bool {
+        self.metadata_lease.was_renewed_after(time)
+    }
+
     /// Updates the lease state, and sends a lease request if one is due. Called on each tick.
-    pub(in crate::replication) fn tick_lease(&self, is_quiet: bool) {
-        let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {
+    pub(in crate::replication) fn tick_lease(&self, replication: &Replication, is_quiet: bool) {
+        let Some(status) = replication
+            .metadata_group()
+            .map(|metadata| metadata.status())
+        else {
             return;
         };
         let (own, now) = (&self.metadata_lease, Instant::now());
         own.update(status.applied_index, status.term);
-        self.tick_mark();
+        self.tick_mark(replication);
         // A quiet node's next tick would be too late.
         let is_due = is_quiet || own.state.lock().is_renewal_due(now);
         let Some(leader) = status.leader.filter(|_| is_due) else {
             return;
         };
         let requested_ms = (now - own.epoch).as_millis() as u64;
-        if leader == self.me() {
-            self.on_lease_request(leader, requested_ms);
+        if leader == replication.me() {
+            self.on_lease_request(replication, leader, requested_ms);
         } else {
-            self.send_unreliably(leader, &Wire::LeaseRequest { requested_ms });
+            replication.send_unreliably(leader, &Wire::LeaseRequest { requested_ms });
         }
     }
 
     /// Sets or clears the mark on another thread, because that writes to the disk.
-    fn tick_mark(&self) {
-        let Some(local) = self.context().groups.status(LOCAL_GROUP) else {
+    fn tick_mark(&self, replication: &Replication) {
+        let Some(local) = replication.context().groups.status(LOCAL_GROUP) else {
             return;
         };
         let mut state = self.metadata_lease.state.lock();
@@ -263,14 +302,14 @@ impl Replication {
             return;
         };
         drop(state);
-        let weak = self.weak_self.clone();
+        let weak = replication.weak_self.clone();
         tokio::task::spawn_blocking(move || {
             if let Some(this) = weak.upgrade() {
                 let mark = match change {
-                    MarkChange::Set(local_index) => this.set_mark(local_index),
-                    MarkChange::Clear => this.clear_mark(),
+                    MarkChange::Set(local_index) => this.lease.set_mark(&this, local_index),
+                    MarkChange::Clear => this.lease.clear_mark(&this),
                 };
-                this.metadata_lease.set_mark_state(mark);
+                this.lease.metadata_lease.set_mark_state(mark);
             }
         });
     }
@@ -278,11 +317,15 @@ impl Replication {
     /// Handles a lease grant from the metadata leader.
     pub(in crate::replication) fn on_lease_grant(
         &self,
+        replication: &Replication,
         from: NodeId,
         requested_ms: u64,
         last_index: u64,
     ) {
-        let Some(status) = self.metadata_group().map(|metadata| metadata.status()) else {
+        let Some(status) = replication
+            .metadata_group()
+            .map(|metadata| metadata.status())
+        else {
             return;
         };
         let own = &self.metadata_lease;

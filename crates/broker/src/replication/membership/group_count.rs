@@ -240,9 +240,7 @@ impl Membership {
         let groups = replication.engine.metadata.read().replica_groups().clone();
         let planned: Vec<(GroupId, NodeId)> = groups.planned().collect();
         for (number, founder) in planned {
-            if founder != replication.engine.node_id()
-                || !replication.metadata_lease.is_up_to_date()
-            {
+            if founder != replication.engine.node_id() || !replication.lease.is_up_to_date() {
                 continue;
             }
             let Some(group) = replication.group(number) else {

@@ -88,7 +88,7 @@ impl Membership {
 
     /// Runs the periodic work of every node.
     pub(super) async fn tick_group_recovery(&self, replication: &Replication) {
-        if replication.context().is_starting() || !replication.metadata_lease.is_up_to_date() {
+        if replication.context().is_starting() || !replication.lease.is_up_to_date() {
             return;
         }
         self.find_foreign_groups(replication).await;

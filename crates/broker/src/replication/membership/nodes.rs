@@ -350,7 +350,7 @@ impl Membership {
             .zip(replication.queue_groups())
             .filter(|(_, group)| group.is_leading())
         {
-            if replication.metadata_lease.is_up_to_date()
+            if replication.lease.is_up_to_date()
                 && let Some(change) = enlargement::advance(
                     replication,
                     number,

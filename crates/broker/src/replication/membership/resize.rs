@@ -31,7 +31,7 @@ pub(in crate::replication) async fn run_resize_task(weak: Weak<Replication>) {
         let mut interval = IDLE_INTERVAL;
         if replication.has_epochs()
             && !replication.context().is_starting()
-            && replication.metadata_lease.is_up_to_date()
+            && replication.lease.is_up_to_date()
         {
             let view = ResizeView::of(&replication);
             view.move_replica(&starts);

@@ -27,8 +27,7 @@ pub(in crate::replication) async fn run(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
         starts.update(&this);
         // Without epochs, a node may run release 0.3.0, which cannot read a location.
-        if !this.context().is_starting() && this.has_epochs() && this.metadata_lease.is_up_to_date()
-        {
+        if !this.context().is_starting() && this.has_epochs() && this.lease.is_up_to_date() {
             record_location(&this).await;
             if let Some(ReplicaMove { group, from, to }) = next_move(&this)
                 && starts.can_vote(to)

@@ -388,8 +388,7 @@ impl Proxy {
     ) {
         on_remote_batch_completed(&replication.engine, payload);
         // Without a lease, this node may be the one that is cut off.
-        let has_stopped =
-            replication.is_refusing(node) && replication.metadata_lease.is_up_to_date();
+        let has_stopped = replication.is_refusing(node) && replication.lease.is_up_to_date();
         let is_gone = replication.has_epochs()
             && (has_restarted || has_stopped || replication.epoch_of(node).has_ended);
         let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
