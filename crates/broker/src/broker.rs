@@ -210,9 +210,9 @@ impl Broker {
         let broker = Self::open_without_timers(options).await?;
         if let Some(replication) = &broker.node.replication {
             replication.recovered_ends.get_or_init(|| ends);
-            replication.spare_entries.lock().extend(spare_entries);
+            replication.snapshots.keep_spare_entries(spare_entries);
             for (stream, index, batch) in spare_batches {
-                replication.keep_spare_batch(stream, index, batch);
+                replication.snapshots.keep_spare_batch(stream, index, batch);
             }
         }
         for incident in unreported.drain(..) {

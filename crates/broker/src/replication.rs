@@ -78,6 +78,7 @@ use self::membership::Membership;
 use self::metadata_group::ReplicatedMetadata;
 use self::proxy::Proxy;
 use self::queue_group::ReplicatedGroup;
+use self::snapshot::Snapshots;
 use crate::engine::hooks::ClusterHandles;
 use crate::engine::{Engine, EngineOptions};
 use crate::queue::QueueDriver;
@@ -111,10 +112,7 @@ pub(crate) struct Replication {
     repairs: repair::Repairs,
     /// See `cluster::LogReport::set_recovered_end`.
     pub(crate) recovered_ends: OnceLock<salvage::LogEnds>,
-    replayed_batches: snapshot::replayed::ReplayedBatches,
-    /// See `cluster::SalvagedLog::spare_batches`.
-    spare_batches: snapshot::replayed::ReplayedBatches,
-    pub(crate) spare_entries: Mutex<HashMap<LogStreamId, cluster::SpareEntries>>,
+    pub(crate) snapshots: Snapshots,
     running_comparison: comparison::RunningComparison,
     disputes: comparison::disputes::Disputes,
     epochs: epochs::Epochs,
@@ -168,9 +166,7 @@ impl Replication {
             pending_connections: Default::default(),
             repairs: repair::Repairs::default(),
             recovered_ends: OnceLock::new(),
-            replayed_batches: Default::default(),
-            spare_batches: Default::default(),
-            spare_entries: Mutex::default(),
+            snapshots: Snapshots::default(),
             running_comparison: Default::default(),
             epochs: Default::default(),
             deletions: Default::default(),

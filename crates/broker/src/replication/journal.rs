@@ -57,8 +57,8 @@ impl Replication {
             })?;
             files.truncate(stream, log.last_index());
             if stream != METADATA_STREAM && index > log.covered() {
-                self.replayed_batches
-                    .put(stream, index, record.payload.clone());
+                self.snapshots
+                    .keep_replayed_batch(stream, index, record.payload.clone());
             }
             return Ok(true);
         }
@@ -73,47 +73,16 @@ impl Replication {
         };
         match log.control(index, &record.payload)? {
             Some(entry) => {
-                self.replayed_batches.truncate(own, entry.saturating_sub(1));
+                self.snapshots
+                    .truncate_replayed(own, entry.saturating_sub(1));
                 files.record_store(Some(at), own, entry, control_store(own))
             }
             None => files.record_store(Some(at), stream, index, control_store(own)),
         }
         files.truncate(own, log.last_index());
-        self.replayed_batches.truncate(own, log.last_index());
-        self.replayed_batches
-            .release(own, |index| index <= log.covered());
+        self.snapshots.truncate_replayed(own, log.last_index());
+        self.snapshots.release_covered(own, log.covered());
         Ok(true)
-    }
-
-    /// Keeps a committed batch that this member's recovered log no longer has, until a snapshot covers it.
-    pub(crate) fn keep_spare_batch(&self, stream: LogStreamId, index: u64, batch: bytes::Bytes) {
-        self.spare_batches.put(stream, index, batch);
-    }
-
-    /// Returns a message of a committed batch that this member has not applied.
-    pub(super) fn unapplied_blob(
-        &self,
-        stream: LogStreamId,
-        id: broker_core::queue::EntryId,
-    ) -> Option<bytes::Bytes> {
-        self.replayed_batches
-            .blob(stream, id)
-            .or_else(|| self.spare_batches.blob(stream, id))
-    }
-
-    /// Frees the replayed batches that have been applied.
-    pub(super) fn release_replayed_batches(&self) {
-        for group in self.queue_groups() {
-            self.replayed_batches
-                .release(group.machine().stream(), |index| group.has_applied(index));
-            self.spare_batches
-                .release(group.machine().stream(), |index| {
-                    index <= cluster::ReplicaGroup::status(&**group).applied_index
-                });
-            if let Some(spare) = self.spare_entries.lock().get_mut(&group.machine().stream()) {
-                spare.release(cluster::ReplicaGroup::status(&**group).applied_index);
-            }
-        }
     }
 
     /// Returns whether the replayed journal shows that this node has been a cluster member.

@@ -118,10 +118,7 @@ impl SalvageSource for Replication {
             Some(group) => self.group(group)?.log_copies(last, after),
             None => self.metadata_group()?.log_copies(last, after),
         };
-        Some(match self.spare_entries.lock().get(&stream) {
-            Some(spare) if logged.is_empty() => spare.copies(last, after),
-            _ => logged,
-        })
+        Some(self.snapshots.logged_or_spare(logged, stream, last, after))
     }
 
     fn stored_checkpoint(&self, store: StoreId) -> Option<Option<Bytes>> {

@@ -4,7 +4,90 @@
 pub(super) mod backoff;
 pub(super) mod install;
 pub(super) mod own_copies;
-pub(super) mod replayed;
+mod replayed;
 pub(super) mod send;
 mod stream;
 mod writer;
+
+use std::collections::HashMap;
+
+use broker_core::queue::EntryId;
+use bytes::Bytes;
+use cluster::{EntryCopy, LogPosition, SpareEntries};
+use parking_lot::Mutex;
+use storage::LogStreamId;
+
+use self::replayed::ReplayedBatches;
+use super::Replication;
+
+/// The log entries that this node found at its start, until it applies them or a snapshot covers them.
+#[derive(Default)]
+pub(crate) struct Snapshots {
+    replayed_batches: ReplayedBatches,
+    /// See `cluster::SalvagedLog::spare_batches`.
+    spare_batches: ReplayedBatches,
+    spare_entries: Mutex<HashMap<LogStreamId, SpareEntries>>,
+}
+
+impl Snapshots {
+    /// Keeps a batch from the journal, which replaces that entry and all later ones.
+    pub(super) fn keep_replayed_batch(&self, stream: LogStreamId, index: u64, batch: Bytes) {
+        self.replayed_batches.put(stream, index, batch);
+    }
+
+    /// Drops the replayed batches after `last_index`.
+    pub(super) fn truncate_replayed(&self, stream: LogStreamId, last_index: u64) {
+        self.replayed_batches.truncate(stream, last_index);
+    }
+
+    /// Drops the replayed batches up to `covered`.
+    pub(super) fn release_covered(&self, stream: LogStreamId, covered: u64) {
+        self.replayed_batches
+            .release(stream, |index| index <= covered);
+    }
+
+    pub(crate) fn keep_spare_entries(&self, entries: Vec<(LogStreamId, SpareEntries)>) {
+        self.spare_entries.lock().extend(entries);
+    }
+
+    /// Returns the copies from the log or, if there are none, those of the spare entries.
+    pub(super) fn logged_or_spare(
+        &self,
+        logged: Vec<EntryCopy>,
+        stream: LogStreamId,
+        last: LogPosition,
+        after: u64,
+    ) -> Vec<EntryCopy> {
+        match self.spare_entries.lock().get(&stream) {
+            Some(spare) if logged.is_empty() => spare.copies(last, after),
+            _ => logged,
+        }
+    }
+
+    /// Keeps a committed batch that this member's recovered log no longer has, until a snapshot covers it.
+    pub(crate) fn keep_spare_batch(&self, stream: LogStreamId, index: u64, batch: Bytes) {
+        self.spare_batches.put(stream, index, batch);
+    }
+
+    /// Returns a message of a committed batch that this member has not applied.
+    pub(super) fn unapplied_blob(&self, stream: LogStreamId, id: EntryId) -> Option<Bytes> {
+        self.replayed_batches
+            .blob(stream, id)
+            .or_else(|| self.spare_batches.blob(stream, id))
+    }
+
+    /// Frees the replayed batches that have been applied.
+    pub(super) fn release_replayed_batches(&self, replication: &Replication) {
+        for group in replication.queue_groups() {
+            self.replayed_batches
+                .release(group.machine().stream(), |index| group.has_applied(index));
+            self.spare_batches
+                .release(group.machine().stream(), |index| {
+                    index <= cluster::ReplicaGroup::status(&**group).applied_index
+                });
+            if let Some(spare) = self.spare_entries.lock().get_mut(&group.machine().stream()) {
+                spare.release(cluster::ReplicaGroup::status(&**group).applied_index);
+            }
+        }
+    }
+}

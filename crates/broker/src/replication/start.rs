@@ -173,7 +173,10 @@ impl Replication {
         };
         RaftGroup::open(log, machine, &self.links, disk, notes, times, beginning)
             .await
-            .inspect(|group| self.replayed_batches.truncate(stream, group.commit_index()))
+            .inspect(|group| {
+                self.snapshots
+                    .truncate_replayed(stream, group.commit_index())
+            })
             .map_err(|why| OpenError::Group {
                 stream: stream.0,
                 why,

@@ -27,7 +27,7 @@ impl Replication {
         self.failover.resume_unfenced_groups(self);
         self.failover.tick_settlements(self);
         self.tick_comparisons();
-        self.release_replayed_batches();
+        self.snapshots.release_replayed_batches(self);
         self.gossip.tick(self);
         self.lease.tick_lease(self, is_quiet);
         for group in self.queue_groups() {

@@ -358,6 +358,7 @@ impl QueueBuilder<'_> {
                 }
                 _ => self
                     .replication
+                    .snapshots
                     .unapplied_blob(stream, id)
                     .unwrap_or_default(),
             };

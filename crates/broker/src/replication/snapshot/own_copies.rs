@@ -36,7 +36,11 @@ pub(in crate::replication) fn find(
         };
         let (id, store) = (EntryId(id), queue.store());
         // A batch is released after it is applied, so this order cannot miss a message.
-        if replication.unapplied_blob(machine.stream(), id).is_some() {
+        if replication
+            .snapshots
+            .unapplied_blob(machine.stream(), id)
+            .is_some()
+        {
             return OwnCopy::Usable;
         }
         let content = queue.with_state(|state| Some(state.machine.entry(id)?.content.into_owned()));

@@ -14,9 +14,7 @@ use crate::format::batch::{BatchCommand, BatchCommands};
 use crate::format::ids::{index_of, ordinal};
 
 #[derive(Default)]
-pub(in crate::replication) struct ReplayedBatches(
-    Mutex<HashMap<LogStreamId, BTreeMap<u64, Batch>>>,
-);
+pub(super) struct ReplayedBatches(Mutex<HashMap<LogStreamId, BTreeMap<u64, Batch>>>);
 
 struct Batch {
     payload: Bytes,
@@ -26,7 +24,7 @@ struct Batch {
 
 impl ReplayedBatches {
     /// Adds a log entry, which replaces that entry and all later ones.
-    pub(in crate::replication) fn put(&self, stream: LogStreamId, index: u64, payload: Bytes) {
+    pub(super) fn put(&self, stream: LogStreamId, index: u64, payload: Bytes) {
         self.truncate(stream, index.saturating_sub(1));
         let batch = Batch {
             payload,
@@ -40,7 +38,7 @@ impl ReplayedBatches {
     }
 
     /// Drops the entries after `last_index`.
-    pub(in crate::replication) fn truncate(&self, stream: LogStreamId, last_index: u64) {
+    pub(super) fn truncate(&self, stream: LogStreamId, last_index: u64) {
         if let Some(batches) = self.0.lock().get_mut(&stream) {
             while let Some(last) = batches.last_entry().filter(|last| *last.key() > last_index) {
                 last.remove();
@@ -49,11 +47,7 @@ impl ReplayedBatches {
     }
 
     /// Drops the first entries, as far as they are applied.
-    pub(in crate::replication) fn release(
-        &self,
-        stream: LogStreamId,
-        is_applied: impl Fn(u64) -> bool,
-    ) {
+    pub(super) fn release(&self, stream: LogStreamId, is_applied: impl Fn(u64) -> bool) {
         if let Some(batches) = self.0.lock().get_mut(&stream) {
             while let Some(first) = batches
                 .first_entry()
@@ -64,7 +58,7 @@ impl ReplayedBatches {
         }
     }
 
-    pub(in crate::replication) fn blob(&self, stream: LogStreamId, id: EntryId) -> Option<Bytes> {
+    pub(super) fn blob(&self, stream: LogStreamId, id: EntryId) -> Option<Bytes> {
         let mut streams = self.0.lock();
         let Batch { payload, blobs } = streams.get_mut(&stream)?.get_mut(&index_of(id))?;
         let blobs = blobs.get_or_insert_with(|| {
