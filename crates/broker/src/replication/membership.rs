@@ -22,6 +22,7 @@ pub(super) mod zones;
 use std::sync::{Arc, OnceLock};
 
 use cluster::NodeIdentity;
+use parking_lot::Mutex;
 
 use super::ClusterOptions;
 use crate::base::data_dir::DataDir;
@@ -33,6 +34,7 @@ pub(crate) struct Membership {
     leader_balancer: rebalance::LeaderBalancer,
     nodes: nodes::ClusterNodes,
     address_book: address_book::AddressBook,
+    recent_starts: Mutex<recent_starts::RecentStarts>,
     identity: OnceLock<Arc<NodeIdentity>>,
 }
 
@@ -44,6 +46,7 @@ impl Membership {
             leader_balancer: Default::default(),
             nodes: nodes::ClusterNodes::of(&options.members, options.force_new_cluster),
             address_book: address_book::AddressBook::load(data_dir),
+            recent_starts: Mutex::default(),
             identity: OnceLock::new(),
         }
     }

@@ -17,7 +17,6 @@ use broker_core::target_nodes::{Statements, TargetNodes, agreed};
 use cluster::{MemberChange, NodeId, ReplicaGroup};
 use futures::future::join_all;
 
-use super::recent_starts::RecentStarts;
 use crate::replication::Replication;
 
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,16 +24,15 @@ const SPREADING_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs this node's part of every resize, until the node is dropped.
 pub(in crate::replication) async fn run_resize_task(weak: Weak<Replication>) {
-    let mut starts = RecentStarts::default();
     while let Some(replication) = weak.upgrade() {
-        starts.update(&replication);
+        replication.membership.observe_starts(&replication);
         let mut interval = IDLE_INTERVAL;
         if replication.has_epochs()
             && !replication.context().is_starting()
             && replication.lease.is_up_to_date()
         {
             let view = ResizeView::of(&replication);
-            view.move_replica(&starts);
+            view.move_replica();
             if view.coordinate().await || view.resize.is_spreading() {
                 interval = SPREADING_INTERVAL;
             }
@@ -110,14 +108,14 @@ impl<'a> ResizeView<'a> {
     }
 
     /// Starts the next change of the moving group, if this node leads it.
-    fn move_replica(&self, starts: &RecentStarts) {
+    fn move_replica(&self) {
         let me = self.replication.me();
         if let ResizePhase::Moving { group, members } = &self.resize.phase
             && members.is_subset(&self.staying)
             && let Some(group) = self.replication.group(*group)
             && let Some(current) = group.committed_members()
             && let Some(change) = next_change(&current, members, me, |node| self.is_up(node))
-            && !matches!(change, MemberChange::Add(node) if !starts.can_vote(node))
+            && !matches!(change, MemberChange::Add(node) if !self.replication.membership.can_vote(node))
         {
             if change == MemberChange::Remove(me) {
                 self.replication

@@ -15,7 +15,6 @@ use broker_core::metadata::{GroupId, MetadataChange};
 use broker_core::placement::{Placement, ReplicaMove, improve_zones};
 use cluster::{NodeId, ReplicaGroup};
 
-use super::recent_starts::RecentStarts;
 use crate::replication::Replication;
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,14 +22,13 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until the node is dropped. It is not part of the membership task, which must go on while a
 /// proposal waits for a majority.
 pub(in crate::replication) async fn run(replication: Weak<Replication>) {
-    let mut starts = RecentStarts::default();
     while let Some(this) = replication.upgrade() {
-        starts.update(&this);
+        this.membership.observe_starts(&this);
         // Without epochs, a node may run release 0.3.0, which cannot read a location.
         if !this.context().is_starting() && this.has_epochs() && this.lease.is_up_to_date() {
             record_location(&this).await;
             if let Some(ReplicaMove { group, from, to }) = next_move(&this)
-                && starts.can_vote(to)
+                && this.membership.can_vote(to)
                 && this
                     .group(group)
                     .is_some_and(|own| own.replace_member(from, to))
