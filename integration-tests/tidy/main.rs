@@ -64,6 +64,16 @@ const MODULE_ORDERS: &[(&str, &str)] = &[
 /// The modules of `broker` that may have `impl` blocks for a type of another module.
 const FOREIGN_IMPLS: &[(&str, &str)] = &[("admin", "Broker")];
 
+/// The modules of `broker::replication` that keep their state and methods in types of their own.
+const REPLICATION_PARTS: &[&str] = &[
+    "proxy",
+    "failover",
+    "membership",
+    "lease",
+    "snapshot",
+    "gossip",
+];
+
 /// Crates whose top-level modules have no fixed order, but must not form a cycle.
 const ACYCLIC_CRATES: &[&str] = &["broker-core", "amqp-server", "storage", "listener"];
 
@@ -117,6 +127,15 @@ fn modules_depend_only_downward() {
 #[test]
 fn impl_blocks_of_broker_are_in_the_module_of_their_type() {
     assert_none(&modules::impl_violations(&load("broker"), FOREIGN_IMPLS));
+}
+
+#[test]
+fn the_parts_of_replication_add_no_methods_to_it() {
+    let broker = load("broker");
+    for part in REPLICATION_PARTS {
+        let module = ["replication", *part];
+        assert_none(&modules::impls_within(&broker, &module, "Replication"));
+    }
 }
 
 #[test]

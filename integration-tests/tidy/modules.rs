@@ -66,6 +66,17 @@ pub(crate) fn impl_violations(source: &Crate, allowed: &[(&str, &str)]) -> Vec<S
     source.impls.iter().filter_map(violation).collect()
 }
 
+/// Returns each `impl` block for the type `name` in `module` or below it.
+pub(crate) fn impls_within(source: &Crate, module: &[&str], name: &str) -> Vec<String> {
+    let violation = |block: &Mention| {
+        let is_within = block.module.get(..module.len())? == module;
+        let is_for_type = block.path.last()? == name;
+        (is_within && is_for_type)
+            .then(|| format!("{}: `impl {name}` is not allowed here", block.location))
+    };
+    source.impls.iter().filter_map(violation).collect()
+}
+
 /// Returns the name and the top-level module of the type of an `impl` block, if that is another module.
 fn foreign_type(source: &Crate, block: &Mention) -> Option<(String, String)> {
     let (first, rest) = block.path.split_first()?;
@@ -219,6 +230,17 @@ mod tests {
         }
         let own = "use other::High; impl Tr for High {} impl super::Low { fn f(_: impl High) {} }";
         assert_eq!(impl_violations(&sample("", own), &[]), [""; 0]);
+    }
+
+    #[test]
+    fn an_impl_block_is_found_only_within_the_given_module() {
+        let source = sample(
+            "impl Low {}",
+            "impl super::Low {} struct Part; impl Part {}",
+        );
+        let expected = ["low/inner.rs:1: `impl Low` is not allowed here"];
+        assert_eq!(impls_within(&source, &["low", "inner"], "Low"), expected);
+        assert_eq!(impls_within(&source, &["low"], "Low").len(), 2);
     }
 
     #[test]

@@ -35,7 +35,8 @@
 //!
 //! The state of a node is layered in the same way. `QueueContext` has the services that queues
 //! share. `Engine` owns it and adds the metadata. `Replication` owns the `Engine` and adds the
-//! cluster. `Node` pairs an `Engine` with an optional `Replication`.
+//! cluster, in parts that each own their state. `Node` pairs an `Engine` with an optional
+//! `Replication`.
 
 pub mod admin;
 mod base;

@@ -4,6 +4,11 @@
 //! [`Replication`] owns the `Engine`. The engine and its queues call back into it through the two
 //! traits that `hooks` implements.
 //!
+//! It connects six parts: [`Proxy`], [`Failover`], [`Membership`], [`Lease`], [`Snapshots`] and
+//! [`Gossip`]. The fields of each are private to its folder, which adds no methods to `Replication`.
+//! `tick`, `inbound`, `hooks` and the state machines pass events to them. A method that needs the
+//! links, the groups or another part gets `Replication` as an argument.
+//!
 //! | Modules | Purpose |
 //! |---|---|
 //! | `start`, `journal`, `tick` | Opening the groups, their records in the journal, periodic work |

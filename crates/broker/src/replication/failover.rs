@@ -27,6 +27,8 @@
 //! the replicated state only through a committed removal.
 //!
 //! `delivery_ages` keeps the acknowledgement deadlines. `cleanup` retries dead letters.
+//!
+//! [`Failover`] owns the state, and the modules add their methods to it.
 
 mod active_consumer;
 mod cleanup;

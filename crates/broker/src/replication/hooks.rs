@@ -1,6 +1,6 @@
 //! Implements the two traits through which the engine and its queues reach the cluster.
 //!
-//! Most methods only forward to an inherent method of [`Replication`].
+//! Most methods only forward to a part of [`Replication`].
 
 use std::sync::Arc;
 

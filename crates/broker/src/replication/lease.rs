@@ -28,6 +28,8 @@
 //! is *cut off*: it serves from its possibly stale copy, but does not confirm publishes that a
 //! missed change could have routed differently. It first marks where its classic queues' new messages
 //! begin (`mark`), because a missed change may have deleted those queues.
+//!
+//! [`Lease`] owns the state, and the modules add their methods to it.
 
 mod barrier;
 mod grant;

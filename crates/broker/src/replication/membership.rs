@@ -1,4 +1,6 @@
 //! Which nodes form the cluster, and which of them are members and leaders of each replica group.
+//!
+//! [`Membership`] owns the state, and the modules add their methods to it.
 
 pub(crate) mod address_book;
 mod cluster_name;

@@ -1,5 +1,7 @@
 //! Access to queues that another node leads. `server` and `remote_channel` run on the leader; the
 //! other modules run mainly on the node of the client.
+//!
+//! [`Proxy`] owns the state, and the modules add their methods to it.
 
 mod capacity;
 pub(crate) mod consumer;
