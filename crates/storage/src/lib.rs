@@ -38,6 +38,7 @@ mod freed_memory;
 mod notifier;
 mod owner;
 mod pace;
+mod parallel;
 mod replacement;
 mod uncached;
 

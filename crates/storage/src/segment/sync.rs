@@ -1,12 +1,9 @@
 //! Syncs the open segments of many stores at once.
 
-use std::panic::resume_unwind;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
-
 use super::SegmentStore;
 use crate::error::{IoContext, Result};
 use crate::location::StoreId;
+use crate::parallel;
 
 /// Fewer stores than this for each thread are not worth starting it.
 const STORES_PER_THREAD_MIN: usize = 4;
@@ -28,38 +25,16 @@ impl SegmentStore {
     }
 
     fn sync_stores(&self, stores: &[StoreId], may_close: bool) -> Result<()> {
-        let (next, has_created) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let work = || {
-            while let Some(store) = stores.get(next.fetch_add(1, Ordering::Relaxed)) {
-                has_created.fetch_or(self.sync_store(*store, may_close)?, Ordering::Relaxed);
-            }
-            Ok(())
+        let threads_max = if self.files.is_durable() {
+            self.files.disk().parallel_syncs()
+        } else {
+            1
         };
-        let threads = self
-            .files
-            .disk()
-            .parallel_syncs()
-            .min(stores.len() / STORES_PER_THREAD_MIN);
-        thread::scope(|scope| {
-            // If a thread cannot be started, the others do its share.
-            let start = |_| {
-                thread::Builder::new()
-                    .name("sync".to_owned())
-                    .spawn_scoped(scope, work)
-                    .ok()
-            };
-            let others = Vec::from_iter(
-                (1..threads)
-                    .filter(|_| self.files.is_durable())
-                    .map_while(start),
-            );
-            let own: Result<()> = work();
-            let results = others
-                .into_iter()
-                .map(|other| other.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            results.fold(own, Result::and)
+        let threads = threads_max.min(stores.len() / STORES_PER_THREAD_MIN);
+        let created = parallel::try_map("sync", threads, stores, |store| {
+            self.sync_store(*store, may_close)
         })?;
-        if has_created.into_inner() && self.files.is_durable() {
+        if created.contains(&true) && self.files.is_durable() {
             self.files.sync_dir().during("sync", self.files.dir())?;
         }
         Ok(())
