@@ -62,7 +62,7 @@ pub trait Disk: Send + Sync + Debug {
     /// Bytes that may still be written to the file system of the directory.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 
-    /// How many files should be synced at the same time, each by a thread of its own.
+    /// How many files should be synced or verified at the same time, each by a thread of its own.
     fn parallel_syncs(&self) -> usize {
         1
     }

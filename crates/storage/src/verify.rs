@@ -15,7 +15,11 @@ use crate::journal::scan::{FileAge, Scanner};
 use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
+use crate::parallel;
 use crate::segment;
+
+/// The segments that a thread takes at a time. Fewer are not worth starting one.
+const SEGMENTS_PER_STEP: usize = 256;
 
 /// Returns the files that hold less than the listing requires: the checkpoint file, then journal
 /// files from the oldest on, then segments. `listing` is `None` if there is no valid manifest.
@@ -34,12 +38,20 @@ pub(crate) fn find_losses(
         let file = LostFile::Journal(*id);
         losses.extend(kind.map(|kind| Loss { path, file, kind }));
     }
-    for (key, listed) in &listing.segments {
-        let path = dir.join(SEGMENTS).join(segment::file_name(*key));
-        let kind = segment_loss(disk, &path, *listed)?;
-        let file = LostFile::Segment(key.0, key.1);
-        losses.extend(kind.map(|kind| Loss { path, file, kind }));
-    }
+    let (segments, dir) = (Vec::from_iter(&listing.segments), dir.join(SEGMENTS));
+    let steps = Vec::from_iter(segments.chunks(SEGMENTS_PER_STEP));
+    let threads = disk.parallel_syncs().min(steps.len());
+    let found = parallel::try_map("verify", threads, &steps, |&step| {
+        let mut losses = Vec::new();
+        for &(key, listed) in step {
+            let path = dir.join(segment::file_name(*key));
+            let kind = segment_loss(disk, &path, *listed)?;
+            let file = LostFile::Segment(key.0, key.1);
+            losses.extend(kind.map(|kind| Loss { path, file, kind }));
+        }
+        Ok(losses)
+    })?;
+    losses.extend(found.into_iter().flatten());
     Ok(losses)
 }
 
