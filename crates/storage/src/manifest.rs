@@ -56,7 +56,7 @@ const SAVE_DELAY_MS: u64 = 1_000;
 const BYTES_PER_DELAY_MS: u64 = 100;
 /// Where a segment has a checksum that never changes: that of its first item or, if it was a
 /// journal file, that of its header.
-const FINGERPRINT_OFFSET: u64 = 32;
+pub(crate) const FINGERPRINT_OFFSET: u64 = 32;
 
 /// The newest valid copy of the manifest on disk.
 #[derive(Debug, Default)]

@@ -31,7 +31,7 @@ use crate::journal::scan::{FileAge, ReplayedRecord, Scanner, check_end};
 use crate::journal::{record, write_end};
 use crate::location::{FileId, LogStreamId, StoreId};
 use crate::manifest::Manifest;
-use crate::segment::SegmentStore;
+use crate::segment::{SegmentStore, VerifiedSegment};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 /// Records are passed to the visitor in batches of about this size.
@@ -49,6 +49,7 @@ pub struct Recovery {
     segments: Arc<SegmentStore>,
     checkpoints: Arc<Checkpoints>,
     manifest: Arc<Manifest>,
+    verified: Vec<VerifiedSegment>,
     is_strict: bool,
 }
 
@@ -69,6 +70,7 @@ impl Recovery {
         segments: Arc<SegmentStore>,
         checkpoints: Arc<Checkpoints>,
         manifest: Arc<Manifest>,
+        verified: Vec<VerifiedSegment>,
     ) -> Self {
         Self {
             disk,
@@ -76,6 +78,7 @@ impl Recovery {
             segments,
             checkpoints,
             manifest,
+            verified,
             is_strict: false,
         }
     }
@@ -84,7 +87,8 @@ impl Recovery {
     /// now, and makes the replay take a last record with a flipped bit for damage.
     pub fn make_strict(&mut self) -> Result<()> {
         self.is_strict = true;
-        self.segments.check_indexes()
+        self.segments
+            .check_indexes(std::mem::take(&mut self.verified))
     }
 
     /// Returns every store that has a checkpoint or a segment, in order. The owner should drop

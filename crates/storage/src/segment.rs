@@ -28,6 +28,7 @@ mod salvage;
 mod scrub;
 mod sync;
 mod used_sequences;
+mod verified;
 mod writer;
 
 use std::collections::HashMap;
@@ -47,6 +48,7 @@ use self::reader::SegmentFile;
 pub(crate) use self::reader::{has_damaged_checksum, read_ids};
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
 use self::used_sequences::UsedSequences;
+pub(crate) use self::verified::VerifiedSegment;
 use self::writer::SegmentWriter;
 use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};

@@ -35,7 +35,7 @@ use crate::salvage::SegmentFiles;
 use crate::scrub::Scrubber;
 use crate::segment::SegmentStore;
 use crate::uncached::UncachedDisk;
-use crate::verify::{file_at, find_losses, name_of};
+use crate::verify::{file_at, name_of, verify};
 
 /// The names in a data directory that hold the storage's durable data.
 pub const DURABLE_ENTRIES: [&str; 5] = [
@@ -148,7 +148,8 @@ impl Storage {
         disk.sync_dir(dir).during("sync", dir)?;
         checkpoint::require_checkpoint_file(&*disk, dir, &[&journal_dir, &segments_dir])?;
         let stored = manifest::read(&*disk, dir)?;
-        let losses = find_losses(&*disk, dir, stored.as_ref().map(|stored| &stored.listing))?;
+        let (losses, verified) =
+            verify(&*disk, dir, stored.as_ref().map(|stored| &stored.listing))?;
         if !losses.is_empty() {
             return Err(StorageError::Lost(losses));
         }
@@ -182,6 +183,7 @@ impl Storage {
             Arc::clone(&segments),
             Arc::clone(&checkpoints),
             Arc::clone(&manifest),
+            verified,
         );
         let storage = Self {
             plain_disk,

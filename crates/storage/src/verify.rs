@@ -1,6 +1,7 @@
 //! Compares a data directory with its manifest, without changing anything.
 //!
-//! It reads the checkpoint file, one record of each journal file and four bytes of each segment.
+//! It reads the checkpoint file, one record of each journal file and four bytes of each segment, or
+//! all of a small one.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
 use crate::parallel;
-use crate::segment;
+use crate::segment::{self, VerifiedSegment};
 
 /// The segments that a thread takes at a time. Fewer are not worth starting one.
 const SEGMENTS_PER_STEP: usize = 256;
@@ -28,9 +29,18 @@ pub(crate) fn find_losses(
     dir: &Path,
     listing: Option<&Listing>,
 ) -> Result<Vec<Loss>> {
+    verify(disk, dir, listing).map(|(losses, _)| losses)
+}
+
+/// Like [`find_losses`], and also returns the segments that need no further check, in order.
+pub(crate) fn verify(
+    disk: &dyn Disk,
+    dir: &Path,
+    listing: Option<&Listing>,
+) -> Result<(Vec<Loss>, Vec<VerifiedSegment>)> {
     let mut losses = Vec::from_iter(checkpoint_loss(disk, dir, listing)?);
     let Some(listing) = listing else {
-        return Ok(losses);
+        return Ok((losses, Vec::new()));
     };
     for (id, offset) in &listing.journal {
         let path = pool::used_path(&dir.join(JOURNAL), *id);
@@ -42,17 +52,25 @@ pub(crate) fn find_losses(
     let steps = Vec::from_iter(segments.chunks(SEGMENTS_PER_STEP));
     let threads = disk.parallel_syncs().min(steps.len());
     let found = parallel::try_map("verify", threads, &steps, |&step| {
-        let mut losses = Vec::new();
+        let (mut losses, mut verified) = (Vec::new(), Vec::new());
         for &(key, listed) in step {
             let path = dir.join(segment::file_name(*key));
+            if let Some(segment) = VerifiedSegment::read(disk, *key, &path, *listed) {
+                verified.push(segment);
+                continue;
+            }
             let kind = segment_loss(disk, &path, *listed)?;
             let file = LostFile::Segment(key.0, key.1);
             losses.extend(kind.map(|kind| Loss { path, file, kind }));
         }
-        Ok(losses)
+        Ok((losses, verified))
     })?;
-    losses.extend(found.into_iter().flatten());
-    Ok(losses)
+    let mut verified = Vec::new();
+    for (lost, intact) in found {
+        losses.extend(lost);
+        verified.extend(intact);
+    }
+    Ok((losses, verified))
 }
 
 /// The checkpoint file and the manifest each show whether the other one is lost.

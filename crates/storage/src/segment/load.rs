@@ -6,7 +6,7 @@ use super::format::SegmentKind;
 use super::reader::{Contents, SegmentFile};
 use super::recovered::SegmentToRead;
 use super::writer::{self, SegmentWriter};
-use super::{RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store};
+use super::{RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store, VerifiedSegment};
 use crate::error::{IoContext, Result};
 use crate::location::StoreId;
 
@@ -33,18 +33,19 @@ impl SegmentStore {
         Ok(RecoveredItems::new(&self.files, sources))
     }
 
-    /// Reads the index of every segment that is not loaded yet, and changes nothing.
-    pub(crate) fn check_indexes(&self) -> Result<()> {
+    /// Reads the index of every segment that is neither loaded nor among `verified`, which is sorted.
+    /// Changes no file.
+    pub(crate) fn check_indexes(&self, verified: Vec<VerifiedSegment>) -> Result<()> {
+        let mut stores = Vec::from_iter(self.stores.lock().clone());
+        stores.sort_unstable_by_key(|(store, _)| *store);
+        let mut verified = verified.into_iter().peekable();
         let mut table = Vec::new();
-        for store in self.stores() {
-            let unloaded = self
-                .store(store)
-                .map(|held| held.accounting.lock().unloaded());
-            for key in unloaded
-                .into_iter()
-                .flatten()
-                .map(|segment| (store, segment))
-            {
+        for (store, held) in stores {
+            let unloaded = held.accounting.lock().unloaded();
+            for key in unloaded.into_iter().map(|segment| (store, segment)) {
+                if verified.next_if(|found| found.key == key).is_some() {
+                    continue;
+                }
                 let file = self.files.get(key).during("open", &self.files.path(key))?;
                 SegmentFile::new(&self.files, key, file).load_entries(&mut table)?;
             }

@@ -17,7 +17,7 @@ use crate::journal::record;
 /// The size of one read during a scan, unless an item is larger.
 const WINDOW_BYTES: u64 = 1 << 20;
 /// A file of up to this size is read once, and parsed in memory. A node can have a million of them.
-const SMALL_FILE_BYTES: u64 = 16 << 10;
+pub(super) const SMALL_FILE_BYTES: u64 = 16 << 10;
 pub(super) const ADOPTED_FOOTER: &str = "invalid footer of a segment (a former journal file)";
 
 /// An open segment file, with its path for error messages. It does not show what is written after

@@ -404,3 +404,25 @@ fn a_location_in_a_deleted_segment_never_reads_a_later_item() {
     segments.sync(&[STORE]).unwrap();
     assert!(segments.read(STORE, &first).is_err());
 }
+
+fn open_strictly(disk: &SimulatedDisk) -> Result<Storage, StorageError> {
+    let (storage, mut recovery) =
+        Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options())?;
+    recovery.make_strict()?;
+    Ok(storage)
+}
+
+#[test]
+fn a_strict_start_finds_damage_in_a_small_segment() {
+    let disk = SimulatedDisk::default();
+    append(start(&disk).segments(), STORE, 1..3);
+    open_strictly(&disk).unwrap();
+    disk.damage(&segment_names(&disk)[0], |bytes| {
+        let in_last_body = bytes.len() - 20;
+        bytes[in_last_body] ^= 1;
+    });
+    assert!(matches!(
+        open_strictly(&disk),
+        Err(StorageError::Corrupt { .. })
+    ));
+}
