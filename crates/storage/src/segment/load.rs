@@ -6,9 +6,11 @@ use super::format::SegmentKind;
 use super::reader::{Contents, SegmentFile};
 use super::recovered::SegmentToRead;
 use super::writer::{self, SegmentWriter};
-use super::{RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store, VerifiedSegment};
+use super::{
+    RecoveredItem, RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store, VerifiedSegment,
+};
 use crate::error::{IoContext, Result};
-use crate::location::StoreId;
+use crate::location::{Location, StoreId};
 
 impl SegmentStore {
     /// Returns the items in the store's segments with their locations, oldest first. All count as
@@ -33,6 +35,31 @@ impl SegmentStore {
         Ok(RecoveredItems::new(&self.files, sources))
     }
 
+    /// Like `recover`, without I/O, for a small store whose index `Recovery::make_strict` has kept.
+    /// Returns `None` for any other store, and for one that has been loaded or dropped.
+    pub fn recover_verified(&self, store: StoreId) -> Option<Vec<RecoveredItem>> {
+        let held = self.store(store)?;
+        let mut writer = held.writer.lock();
+        let contents = writer.verified.take()?;
+        let mut accounting = held.accounting.lock();
+        let segment = accounting
+            .unloaded()
+            .pop()
+            .filter(|_| accounting.segment_count() == 1)?;
+        accounting.set_loaded(segment, summary_of(&contents));
+        writer.load((store, segment), &contents);
+        let items = contents.entries.iter().map(|entry| RecoveredItem {
+            id: entry.id,
+            attributes: entry.attributes,
+            location: Location {
+                segment,
+                offset: entry.offset,
+                len: entry.len,
+            },
+        });
+        Some(items.collect())
+    }
+
     /// Reads the index of every segment that is neither loaded nor among `verified`, which is sorted.
     /// Changes no file.
     pub(crate) fn check_indexes(&self, verified: Vec<VerifiedSegment>) -> Result<()> {
@@ -42,8 +69,10 @@ impl SegmentStore {
         let mut table = Vec::new();
         for (store, held) in stores {
             let unloaded = held.accounting.lock().unloaded();
+            let has_one_segment = held.accounting.lock().segment_count() == 1;
             for key in unloaded.into_iter().map(|segment| (store, segment)) {
-                if verified.next_if(|found| found.key == key).is_some() {
+                if let Some(found) = verified.next_if(|found| found.key == key) {
+                    held.writer.lock().verified = found.contents.filter(|_| has_one_segment);
                     continue;
                 }
                 let file = self.files.get(key).during("open", &self.files.path(key))?;
@@ -93,6 +122,7 @@ impl SegmentStore {
         held: &Store,
         writer: &mut SegmentWriter,
     ) -> Result<()> {
+        writer.verified = None;
         let path = self.files.path(key);
         let file = self.files.get(key).during("open", &path)?;
         let segment = SegmentFile::new(&self.files, key, file);
@@ -127,14 +157,9 @@ impl SegmentStore {
             writer.start_after(key.1);
             return self.queue_removal_if_dead(key, held);
         };
-        let lens = contents.entries.iter().map(|entry| u64::from(entry.len));
-        let found = SegmentSummary {
-            items: contents.entries.len() as u64,
-            item_bytes: lens.sum(),
-            file_bytes: contents.end,
-            is_adopted: false,
-        };
-        held.accounting.lock().set_loaded(key.1, found);
+        held.accounting
+            .lock()
+            .set_loaded(key.1, summary_of(&contents));
         self.repair_tail(&segment, &contents, is_newest)?;
         self.files.note_durable(key, &*segment.file, contents.end)?;
         if is_newest {
@@ -168,5 +193,15 @@ impl SegmentStore {
             self.queue_removal(vec![key]);
         }
         Ok(())
+    }
+}
+
+fn summary_of(contents: &Contents) -> SegmentSummary {
+    let lens = contents.entries.iter().map(|entry| u64::from(entry.len));
+    SegmentSummary {
+        items: contents.entries.len() as u64,
+        item_bytes: lens.sum(),
+        file_bytes: contents.end,
+        is_adopted: false,
     }
 }

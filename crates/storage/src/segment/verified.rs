@@ -4,14 +4,19 @@
 use std::path::Path;
 
 use super::open_files::SegmentKey;
-use super::reader::{SMALL_FILE_BYTES, SegmentFile};
+use super::reader::{Contents, SMALL_FILE_BYTES, SegmentFile};
 use crate::disk::Disk;
 use crate::manifest::{FINGERPRINT_OFFSET, ListedSegment};
+
+/// The most entries of a segment that stay in memory until its store is loaded.
+const KEPT_ENTRIES_MAX: usize = 16;
 
 /// A segment that holds what the manifest lists, and whose index is readable.
 #[derive(Debug)]
 pub(crate) struct VerifiedSegment {
     pub(super) key: SegmentKey,
+    /// The index of an open segment with few items, if neither its tail nor its listing needs a change.
+    pub(super) contents: Option<Box<Contents>>,
 }
 
 impl VerifiedSegment {
@@ -36,7 +41,14 @@ impl VerifiedSegment {
         {
             return None;
         }
-        segment.contents().ok()??;
-        Some(Self { key })
+        let contents = segment.contents().ok()??;
+        let is_kept = !contents.closed
+            && contents.end == len
+            && listed.bytes == len
+            && (1..=KEPT_ENTRIES_MAX).contains(&contents.entries.len());
+        Some(Self {
+            key,
+            contents: is_kept.then(|| Box::new(contents)),
+        })
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct SegmentWriter {
     pub(super) loaded: bool,
     /// Whether the store was removed from the table of stores. Nothing may be appended then.
     pub(super) retired: bool,
+    /// The index of the store's only segment, from a strict start until that segment is loaded.
+    pub(super) verified: Option<Box<Contents>>,
     newest: u32,
 }
 

@@ -426,3 +426,40 @@ fn a_strict_start_finds_damage_in_a_small_segment() {
         Err(StorageError::Corrupt { .. })
     ));
 }
+
+#[test]
+fn a_small_store_is_loaded_without_a_read_after_a_strict_start() {
+    let disk = SimulatedDisk::default();
+    let mut moved = append(start(&disk).segments(), STORE, 1..3);
+    let storage = open_strictly(&disk).unwrap();
+    let segments = storage.segments();
+    disk.fail_read_after(Some(0));
+    assert_eq!(segments.recover_verified(STORE), Some(expected(&moved)));
+    assert_eq!(segments.usage(STORE).live_items, 2);
+    disk.fail_read_after(None);
+    moved.extend(append(segments, STORE, 3..4));
+    assert_eq!(found(segments, STORE), expected(&moved));
+    segments.check_invariants();
+}
+
+#[test]
+fn a_kept_index_is_not_used_for_a_store_that_holds_anything_else() {
+    let disk = SimulatedDisk::default();
+    let stores = [1, 2, 3, 4].map(StoreId);
+    let [appended, dropped, torn, large] = stores;
+    let storage = start(&disk);
+    for store in [appended, dropped, torn] {
+        append(storage.segments(), store, 1..3);
+    }
+    append(storage.segments(), large, 1..30);
+    drop(storage);
+    let mut names = segment_names(&disk);
+    names.sort();
+    disk.damage(&names[2], |bytes| bytes.extend([7; 8]));
+    let storage = open_strictly(&disk).unwrap();
+    append(storage.segments(), appended, 3..4);
+    storage.segments().drop_store(dropped);
+    for store in stores {
+        assert_eq!(storage.segments().recover_verified(store), None, "{store}");
+    }
+}

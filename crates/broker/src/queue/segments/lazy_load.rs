@@ -317,6 +317,12 @@ impl Unloaded {
     ) -> Result<bool, StorageError> {
         if self.unread.is_none() {
             self.skip_damage_of_only_copy()?;
+            if let Some(items) = self.segments.recover_verified(self.store) {
+                (self.items, self.unread) = (items, Some(Vec::new()));
+                self.count_loaded_segment();
+                self.sort_and_release_dead(checkpoint);
+                return Ok(true);
+            }
             let mut spans = self.segments.spans(self.store)?;
             spans.sort_unstable_by_key(|span| Reverse(span.first_id));
             self.unread = Some(spans);
@@ -355,10 +361,14 @@ impl Unloaded {
             return read;
         }
         unread.pop();
+        self.count_loaded_segment();
+        Ok(())
+    }
+
+    fn count_loaded_segment(&self) {
         if let Some(context) = self.context.upgrade() {
             context.preload.add_loaded(1);
         }
-        Ok(())
     }
 
     /// Lets a queue without replicas continue with its intact messages. A replica must fail to load
