@@ -48,6 +48,8 @@ const REWRITTEN_NAME: &str = "checkpoints.new";
 /// A queue's blob grows only with the exceptions that it lists. This bound just keeps its length
 /// within the format's 32 bits.
 const BLOB_BYTES_MAX: u64 = 1 << 30;
+/// The size of one read of [`Checkpoints::for_each`].
+const WINDOW_BYTES: u64 = 64 << 10;
 
 /// The state of a store as its owner wrote it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -263,6 +265,41 @@ impl Checkpoints {
             blob: read_blob(&*state.file, &path, &location)?,
             appendix: state.appendices.read(store, &*state.file, &path)?,
         }))
+    }
+
+    /// Visits the last checkpoint of each wanted store, with one read for many small ones. No set can be
+    /// written meanwhile, and `visit` must not use this object.
+    pub fn for_each<E: From<StorageError>>(
+        &self,
+        is_wanted: impl Fn(StoreId) -> bool,
+        mut visit: impl FnMut(StoreId, Checkpoint) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let state = self.state.upgradable_read();
+        let removed = self.removed.lock().clone();
+        let mut locations = Vec::from_iter(state.blobs.iter().map(|(store, at)| (*store, *at)));
+        locations.retain(|(store, _)| is_wanted(*store) && !removed.contains(store));
+        locations.sort_unstable_by_key(|(_, at)| at.offset);
+        let (file, path) = (&*state.file, self.dir.join(NAME));
+        let (mut start, mut window) = (0_u64, Bytes::new());
+        for (store, at) in locations {
+            let len = u64::from(at.len);
+            if at.offset + len > start + window.len() as u64 {
+                let ahead = WINDOW_BYTES.min(state.bytes.saturating_sub(at.offset));
+                (start, window) = (
+                    at.offset,
+                    read_bytes(file, &path, at.offset, len.max(ahead))?,
+                );
+            }
+            let mut blob = window.slice((at.offset - start) as usize..);
+            blob.truncate(at.len as usize);
+            let checkpoint = Checkpoint {
+                covered: at.covered,
+                blob: check_blob(blob, &path, &at)?,
+                appendix: state.appendices.read(store, file, &path)?,
+            };
+            visit(store, checkpoint)?;
+        }
+        Ok(())
     }
 
     /// Returns `None` if the store has no appendix. Otherwise returns the version of its last update,
@@ -497,9 +534,20 @@ fn write_sync_marker(file: &dyn DiskFile, path: &Path, end: u64) -> Result<()> {
 }
 
 fn read_blob(file: &dyn DiskFile, path: &Path, location: &BlobLocation) -> Result<Bytes> {
-    let mut blob = vec![0; location.len as usize];
-    let read = read_full_at(file, &mut blob, location.offset).during("read", path)?;
-    if read != blob.len() || crc32c::crc32c(&blob) != location.crc {
+    let blob = read_bytes(file, path, location.offset, location.len.into())?;
+    check_blob(blob, path, location)
+}
+
+/// Reads `len` bytes, or fewer at the end of the file.
+fn read_bytes(file: &dyn DiskFile, path: &Path, offset: u64, len: u64) -> Result<Bytes> {
+    let mut bytes = vec![0_u8; len as usize];
+    let read = read_full_at(file, &mut bytes, offset).during("read", path)?;
+    bytes.truncate(read);
+    Ok(bytes.into())
+}
+
+fn check_blob(blob: Bytes, path: &Path, location: &BlobLocation) -> Result<Bytes> {
+    if blob.len() != location.len as usize || crc32c::crc32c(&blob) != location.crc {
         let (path, offset) = (path.to_path_buf(), location.offset);
         return Err(StorageError::Corrupt {
             path,
@@ -507,7 +555,7 @@ fn read_blob(file: &dyn DiskFile, path: &Path, location: &BlobLocation) -> Resul
             what: "invalid checkpoint",
         });
     }
-    Ok(blob.into())
+    Ok(blob)
 }
 
 /// Fails if the checkpoint file is missing although journal files or segments exist; it is always

@@ -31,7 +31,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, MetadataEvent, QueueId, QueueRecord};
 use rustc_hash::{FxHashMap, FxHashSet};
-use storage::{Recovery, Replayed, ReplayedRecord, StoreId};
+use storage::{Checkpoints, Recovery, Replayed, ReplayedRecord, StoreId};
 
 use crate::base::error::OpenError;
 use crate::engine::delayed;
@@ -56,16 +56,12 @@ struct RecoveredStores {
 }
 
 impl RecoveredStores {
-    fn read(recovery: &Recovery) -> Result<Self, OpenError> {
+    fn read(stored: &Checkpoints) -> Result<Self, OpenError> {
         let mut checkpoints = FxHashMap::default();
-        for store in recovery.stores() {
-            if store == METADATA_STORE || stream_of_control(store).is_some() {
-                continue;
-            }
+        let is_queue = |store| store != METADATA_STORE && stream_of_control(store).is_none();
+        stored.for_each::<OpenError>(is_queue, |store, checkpoint| {
             // A stream reads its checkpoint itself, and skips the records that it covers.
-            if let Some(checkpoint) = recovery.checkpoint(store)?
-                && StreamState::decode(&checkpoint.blob).is_none()
-            {
+            if StreamState::decode(&checkpoint.blob).is_none() {
                 let read = QueueCheckpoint::read_stored(&checkpoint).ok_or_else(|| {
                     OpenError::Unreadable {
                         what: format!("queue store {store}"),
@@ -73,7 +69,8 @@ impl RecoveredStores {
                 })?;
                 checkpoints.insert(store, (checkpoint.covered, read));
             }
-        }
+            Ok(())
+        })?;
         Ok(Self {
             checkpoints,
             reconfigured: FxHashSet::default(),
@@ -119,7 +116,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     context
         .preload
         .begin(context.storage.segments().segment_count());
-    let mut stores = RecoveredStores::read(&recovery)?;
+    let mut stores = RecoveredStores::read(context.storage.checkpoints())?;
     let on_disk = recovery.stores();
     let records: Vec<Arc<QueueRecord>> = engine.metadata.read().queues().cloned().collect();
     let delaying: Vec<Arc<ExchangeRecord>> = delayed::exchanges(&engine.metadata.read());

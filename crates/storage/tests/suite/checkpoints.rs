@@ -224,3 +224,30 @@ fn usage_and_coverage_are_answered_while_a_set_is_being_written() {
     assert_eq!(answer, Ok((usage, Some(5))));
     assert_eq!(covered(&storage, 1), Some(6));
 }
+
+#[test]
+fn many_checkpoints_are_visited_with_few_reads() {
+    let disk = SimulatedDisk::default();
+    let storage = try_open(&disk).unwrap();
+    put(
+        &storage,
+        &Vec::from_iter((1..2_000).map(|store| (store, 10))),
+    );
+    put(&storage, &[(3, 20)]);
+    let checkpoints = storage.checkpoints();
+    checkpoints.remove(StoreId(2));
+    let mut visited = Vec::new();
+    // This disk splits a long read into short ones.
+    disk.fail_read_after(Some(1_000));
+    let read = checkpoints.for_each::<StorageError>(
+        |store| store.0 != 1,
+        |store, checkpoint| {
+            assert_eq!(checkpoint.blob, blob(store.0, checkpoint.covered));
+            visited.push((store.0, checkpoint.covered));
+            Ok(())
+        },
+    );
+    read.unwrap();
+    assert_eq!(visited.pop(), Some((3, 20)));
+    assert_eq!(visited, Vec::from_iter((4..2_000).map(|store| (store, 10))));
+}
