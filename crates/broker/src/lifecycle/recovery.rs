@@ -163,7 +163,12 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
             .membership
             .check_group_count(&replication.engine)?;
         engine.drop_deleted_stores(on_disk);
-        let checkpoints = stores.checkpoints.into_iter();
+        // A claimed checkpoint has left an empty one, which means the same as none.
+        let empty = QueueCheckpoint::default();
+        let checkpoints = stores
+            .checkpoints
+            .into_iter()
+            .filter(|(_, (_, checkpoint))| *checkpoint != empty);
         replication.early_batches.keep_unclaimed_checkpoints(
             checkpoints.map(|(store, (_, checkpoint))| (store, checkpoint)),
         );
