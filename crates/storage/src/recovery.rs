@@ -15,7 +15,7 @@
 //! it in the page cache only. All replayed files count as sealed and are flushed as usual; new
 //! records go to a new file. Every step can be interrupted by a crash and repeated.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
@@ -94,9 +94,11 @@ impl Recovery {
     /// Returns every store that has a checkpoint or a segment, in order. The owner should drop
     /// those that it no longer knows.
     pub fn stores(&self) -> Vec<StoreId> {
-        let mut stores: BTreeSet<_> = self.segments.stores().into_iter().collect();
+        let mut stores = self.segments.stores();
         stores.extend(self.checkpoints.stores());
-        stores.into_iter().collect()
+        stores.sort_unstable();
+        stores.dedup();
+        stores
     }
 
     /// Returns the last checkpoint of a store.

@@ -169,7 +169,10 @@ impl SegmentStore {
         }
         let file_bytes = Arc::default();
         let mut stores: HashMap<StoreId, Arc<Store>> = HashMap::new();
-        for (store, segment) in names.iter().filter_map(|name| open_files::parse_name(name)) {
+        // The lookups in the manifest, and later passes over the stores, are faster in this order.
+        let mut keys = Vec::from_iter(names.iter().filter_map(|name| open_files::parse_name(name)));
+        keys.sort_unstable();
+        for (store, segment) in keys {
             stores
                 .entry(store)
                 .or_insert_with(|| Store::new(&file_bytes, 0))

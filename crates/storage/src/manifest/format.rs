@@ -107,14 +107,16 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Decoded> {
         let file = FileId(fields.try_get_u64_le().ok()?);
         listing.journal.insert(file, fields.try_get_u64_le().ok()?);
     }
+    let mut segments = Vec::with_capacity(fields.len() / SEGMENT_ENTRY_BYTES);
     while !fields.is_empty() {
         let store = StoreId(fields.try_get_u64_le().ok()?);
         let sequence = fields.try_get_u32_le().ok()?;
         let fingerprint = fields.try_get_u32_le().ok()?;
         let bytes = fields.try_get_u64_le().ok()?;
         let segment = ListedSegment { bytes, fingerprint };
-        listing.segments.insert((store, sequence), segment);
+        segments.push(((store, sequence), segment));
     }
+    listing.segments = BTreeMap::from_iter(segments);
     Some(Decoded::Valid {
         generation,
         listing,
