@@ -19,10 +19,7 @@ impl Replication {
             && !alarms.is_low_on_disk()
             && !storage.has_sealed_journal_files()
         {
-            let mut bytes = 0;
-            for group in self.queue_groups() {
-                bytes += group.log_bytes();
-            }
+            let bytes: u64 = self.queue_groups().map(|group| group.log_bytes()).sum();
             if bytes >= SHARE_BYTES_MIN.max(watermark / SHARE_DIVISOR) {
                 storage.seal_journal_file();
             }
