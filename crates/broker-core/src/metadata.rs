@@ -140,8 +140,8 @@ pub struct Metadata {
     global_parameters: BTreeMap<Box<str>, PolicyValue>,
     membership: ClusterMembership,
     replica_groups: ReplicaGroups,
-    /// The queues of all vhosts, by id.
-    queues: FxHashMap<QueueId, Arc<QueueRecord>>,
+    /// The queues of all vhosts, by id. A hash table would stop all readers while it doubles.
+    queues: BTreeMap<QueueId, Arc<QueueRecord>>,
     queues_by_group: QueuesByGroup,
     /// The exclusive queues of each connection.
     exclusive_queues: FxHashMap<ConnectionId, BTreeSet<QueueId>>,

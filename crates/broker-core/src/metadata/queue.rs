@@ -426,8 +426,7 @@ impl Metadata {
 
     /// Makes a node the home node of all queues.
     pub(super) fn assign_home(&mut self, home: NodeId, events: &mut Vec<MetadataEvent>) {
-        let mut ids: Vec<QueueId> = self.queues.keys().copied().collect();
-        ids.sort_unstable();
+        let ids: Vec<QueueId> = self.queues.keys().copied().collect();
         for id in ids {
             let Some(record) = self.queues.get_mut(&id) else {
                 continue;
