@@ -57,7 +57,12 @@ impl Replication {
             return;
         };
         let (mut state, context) = (self.metadata_compaction.0.lock(), self.context());
-        let may_write = || !context.storage.is_disk_full() && !context.flow.alarms.any();
+        // While the lease is late, the changes may have stalled and not paused.
+        let may_write = || {
+            self.lease.is_renewed_on_time()
+                && !context.storage.is_disk_full()
+                && !context.flow.alarms.any()
+        };
         if !state.take_due(Instant::now(), group.status().applied_index, may_write) {
             return;
         }
