@@ -40,6 +40,8 @@ REFUSAL_PAUSE_SECONDS = 1
 SETTLING_SECONDS = 10
 IDLE_SECONDS = 20
 SCRAPES = 5
+# The default timeout allows for growth that is this slow.
+QUEUES_PER_SECOND_MIN = 100
 # A scrape reuses the problems that the one before it has found for a second.
 SCRAPE_PAUSE_SECONDS = 1.5
 
@@ -117,6 +119,16 @@ class Cluster:
 
     async def grow(self, nodes: Sequence[Node]) -> None:
         refusals, nacks, longest = 0, 0, 0.0
+        declared = 0
+
+        def count_queue() -> None:
+            nonlocal declared
+            declared += 1
+            if 10 * declared // self.queues > 10 * (declared - 1) // self.queues:
+                self.report(
+                    f"{declared:,} queues after {time.monotonic() - began:.1f} s, "
+                    f"{elections(nodes) - before} elections"
+                )
 
         async def declare(port: int, queues: Iterator[int]) -> None:
             nonlocal refusals, nacks, longest
@@ -130,6 +142,7 @@ class Cluster:
                             rejected = await client.publish([name] * self.messages)
                             nacks += rejected
                             longest = max(longest, time.monotonic() - since)
+                            count_queue()
                             queue, since = next(queues, None), time.monotonic()
                 except RefusedError as error:
                     if not refusals:
@@ -254,6 +267,8 @@ def main() -> None:
     parser.add_argument("--queues", type=int, default=100_000)
     parser.add_argument("--messages", type=int, default=1, help="in each queue (default: 1)")
     parser.add_argument("--rounds", type=int, default=5, help="0 only prepares the data")
+    growth_seconds = parser.parse_args().queues // QUEUES_PER_SECOND_MIN
+    parser.set_defaults(timeout=max(parser.get_default("timeout"), growth_seconds))
     options = command.parse_options(parser)
     if options.queues < 1 or min(options.messages, options.rounds) < 0:
         parser.error("--queues must be positive, --messages and --rounds at least 0")
