@@ -22,7 +22,7 @@ pub(super) fn may_interrupt_hop(timeline: &Timeline, queue: Queue, time: Range<D
 }
 
 /// Returns whether a message may have passed a hop twice in this time. When a link or a broker
-/// fails, "messages may be duplicated, and none is lost" (`docs/using/shovels.md`), and the same holds for
+/// fails, "messages may be duplicated" (`docs/using/shovels.md`), and the same holds for
 /// dead letters, moves and workers.
 pub(super) fn may_repeat(timeline: &Timeline, pipeline: &Pipeline, time: Range<Duration>) -> bool {
     let sibling = pipeline
