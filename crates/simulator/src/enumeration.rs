@@ -30,7 +30,7 @@ const PERIODIC: &[&str] = &[
 const ENVELOPES: &[&str] = &["Message", "SessionMessage", "Call", "TimedCall", "Reply"];
 
 /// These go only to nodes of release 0.3.0, which are not simulated.
-const FOR_PREVIOUS_RELEASE: &[&str] = &["Publish"];
+const FOR_PREVIOUS_RELEASE: &[&str] = &["Publish", "DirectReplyTo"];
 
 /// An operation with more messages than this, such as a failover, is aimed at once for each kind.
 const MESSAGES_MAX: usize = 12;

@@ -3,11 +3,15 @@
 //! A *requester* is a channel that consumes from the pseudo-queue [`REPLY_QUEUE`]. It gets a
 //! generated name, which includes its node's id, and responders publish to that name. Replies are
 //! never queued or stored. A reply whose requester is gone is dropped silently.
+//!
+//! All replies for another node are staged with the group that forwards to it. One that was sent
+//! directly would overtake those that wait in a batch.
 // rabbitmq docs: direct reply-to
 
 use std::sync::Arc;
 
 use amqp::Properties;
+use broker_core::metadata::GroupId;
 use broker_core::router::REPLY_PREFIX;
 use broker_core::{ConsumerTag, QueueName};
 use bytes::Bytes;
@@ -20,9 +24,10 @@ use crate::base::generated_name;
 use crate::client::channel_state::ChannelState;
 use crate::client::outbox::Outgoing;
 use crate::client::trace::TraceCopy;
-use crate::format::batch::NewMessage;
+use crate::format::batch::{Blob, NewMessage, put_blob};
 use crate::format::blind_copies::without_bcc;
 use crate::format::message_view::MessageView;
+use crate::format::routing_key::RoutingKey;
 
 /// The pseudo-queue that requesters consume from and name in `reply_to`.
 pub(crate) const REPLY_QUEUE: &str = "amq.rabbitmq.reply-to";
@@ -37,6 +42,38 @@ pub(crate) struct DirectReplies {
 struct Requester {
     channel: Arc<ChannelState>,
     consumer_tag: ConsumerTag,
+}
+
+/// A reply that has to be staged for a requester on another node.
+pub(crate) struct ForwardedReply<'a> {
+    /// The group that forwards to that node.
+    pub(super) group: GroupId,
+    requester: &'a str,
+    blob: Bytes,
+}
+
+impl ForwardedReply<'_> {
+    /// Returns the message that carries the reply as its body. The reply's own routing key need not
+    /// name the requester, because a `CC` or `BCC` header can.
+    pub(super) fn envelope(&self) -> NewMessage<'_> {
+        NewMessage {
+            routing_key: RoutingKey::new(self.requester.as_bytes()),
+            body: &self.blob,
+            ..NewMessage::EMPTY
+        }
+    }
+}
+
+fn blob_of(reply: &NewMessage<'_>) -> Bytes {
+    let mut blob = Vec::with_capacity(reply.blob_len());
+    put_blob(&mut blob, reply);
+    Bytes::from(blob)
+}
+
+/// Returns the requester and the reply of a [`ForwardedReply::envelope`], or `None` for a barrier.
+fn parse_envelope<'a>(envelope: &NewMessage<'a>) -> Option<(&'a str, NewMessage<'a>)> {
+    let requester = str::from_utf8(envelope.routing_key.stored).ok()?;
+    Some((requester, Blob::parse(envelope.body)?.as_new_message()))
 }
 
 /// The kind of a queue name that belongs to direct reply-to.
@@ -95,15 +132,22 @@ impl DirectReplies {
         self.requesters.contains_key(name)
     }
 
-    /// Delivers a reply to the requester on this node that its routing key names.
-    pub(crate) fn deliver_by_routing_key(&self, engine: &Engine, reply: &NewMessage<'_>) {
-        if let Ok(name) = str::from_utf8(reply.routing_key.stored) {
-            self.deliver_local(engine, name, reply);
+    /// Delivers the reply in another node's [`ForwardedReply::envelope`].
+    pub(crate) fn deliver_forwarded(&self, engine: &Engine, envelope: &NewMessage<'_>) {
+        if let Some((name, reply)) = parse_envelope(envelope) {
+            self.deliver_local(engine, name, &reply);
         }
     }
 
-    /// Delivers a reply to those of the named requesters that still exist, on any node.
-    pub(crate) fn deliver(&self, engine: &Engine, names: &[QueueName], message: &NewMessage<'_>) {
+    /// Delivers a reply to those of the named requesters that still exist. Returns what the caller
+    /// must stage for other nodes.
+    #[must_use]
+    pub(super) fn deliver<'a>(
+        &self,
+        engine: &Engine,
+        names: &'a [QueueName],
+        message: &NewMessage<'_>,
+    ) -> Vec<ForwardedReply<'a>> {
         let delivered = if message.has_bcc {
             without_bcc(Properties::trusted(message.properties))
         } else {
@@ -113,12 +157,20 @@ impl DirectReplies {
             properties: delivered.as_deref().unwrap_or(message.properties),
             ..*message
         };
+        let mut forwarded = Vec::new();
+        let mut blob: Option<Bytes> = None;
         for name in names.iter().map(QueueName::as_str) {
             match remote_requester_node(engine, name) {
+                Some((cluster, home)) if cluster.has_epochs() => forwarded.push(ForwardedReply {
+                    group: engine.open_remote_group(&*cluster, home),
+                    requester: name,
+                    blob: blob.get_or_insert_with(|| blob_of(&reply)).clone(),
+                }),
                 Some((cluster, home)) => cluster.forward_reply(home, name, &reply),
                 None => self.deliver_local(engine, name, &reply),
             }
         }
+        forwarded
     }
 
     /// Delivers a reply to the requester with this name on this node.
@@ -177,6 +229,30 @@ pub(crate) fn remote_requester_node(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_forwarded_reply_keeps_a_routing_key_that_is_not_its_requester() {
+        let sent = NewMessage {
+            routing_key: RoutingKey::new(b"audit\xff"),
+            properties: &[16, 0, 2],
+            body: b"result",
+            ..NewMessage::EMPTY
+        };
+        let forwarded = ForwardedReply {
+            group: GroupId(1),
+            requester: "amq.rabbitmq.reply-to.xyz",
+            blob: blob_of(&sent),
+        };
+        let (requester, reply) = parse_envelope(&forwarded.envelope()).unwrap();
+        assert_eq!(requester, forwarded.requester);
+        assert_eq!(reply.routing_key.bytes(), sent.routing_key.bytes());
+        assert_eq!((reply.properties, reply.body), (sent.properties, sent.body));
+    }
+
+    #[test]
+    fn a_barrier_carries_no_reply() {
+        assert!(parse_envelope(&NewMessage::EMPTY).is_none());
+    }
 
     #[test]
     fn direct_reply_names_are_distinguished_from_queue_names() {

@@ -15,7 +15,7 @@ use broker_core::{QueueName, VhostName};
 use smallvec::SmallVec;
 
 use super::Engine;
-use super::direct_reply::remote_requester_node;
+use super::direct_reply::ForwardedReply;
 use super::transient::TransientBatch;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::log::completion::Completion;
@@ -24,9 +24,6 @@ use crate::log::{self, PublishCommand};
 use crate::queue::admission::Load;
 use crate::queue::{Queue, QueueDriver};
 use crate::stats::exchange::ExchangeTraffic;
-
-/// A direct reply or a barrier, and the group that stands for the node of the requester.
-pub(crate) type ForwardedReply<'a> = (GroupId, &'a NewMessage<'a>);
 
 /// The targets of one routing decision, grouped by how they are reached.
 #[derive(Default)]
@@ -112,36 +109,23 @@ impl Route {
     #[inline]
     pub(crate) fn send_replies(&self, engine: &Engine, message: &NewMessage<'_>) {
         if self.has_replies() {
-            engine
-                .direct_replies
-                .deliver(engine, &self.replies, message);
+            let forwarded = self.forward_replies(engine, message);
+            stage_replies(engine, &forwarded, &EntryMeta::default(), || {
+                Completion::Ignored
+            });
         }
     }
 
     /// Like [`Route::send_replies`], for a publisher that waits for the outcome. Returns what it must
-    /// stage for other nodes: the reply itself if that names its only requester, or else a barrier, which
-    /// follows the reply in the nodes' session.
-    pub(crate) fn forward_replies<'a>(
+    /// stage for other nodes.
+    pub(crate) fn forward_replies(
         &self,
         engine: &Engine,
-        message: &'a NewMessage<'a>,
-    ) -> Vec<ForwardedReply<'a>> {
-        let groups = self.replies.iter().filter_map(|name| {
-            let (cluster, node) = remote_requester_node(engine, name.as_str())?;
-            cluster
-                .has_epochs()
-                .then(|| engine.open_remote_group(&*cluster, node))
-        });
-        let groups = Vec::from_iter(groups);
-        if let ([name], [group]) = (&self.replies[..], &groups[..])
-            && self.is_empty()
-            && !message.has_bcc
-            && name.as_str().as_bytes() == message.routing_key.stored
-        {
-            return vec![(*group, message)];
-        }
-        self.send_replies(engine, message);
-        Vec::from_iter(groups.into_iter().map(|group| (group, &NewMessage::EMPTY)))
+        message: &NewMessage<'_>,
+    ) -> Vec<ForwardedReply<'_>> {
+        engine
+            .direct_replies
+            .deliver(engine, &self.replies, message)
     }
 
     /// Like [`Route::send_replies`], unless an earlier attempt has already sent them.
@@ -363,16 +347,16 @@ pub(crate) fn stage_replies(
     completion: impl Fn() -> Completion,
 ) {
     let context = &engine.context;
-    for &(group, message) in forwarded {
-        let reply = PublishCommand {
+    for reply in forwarded {
+        let command = PublishCommand {
             queues: &[],
             meta,
-            message,
+            message: &reply.envelope(),
             logged: false,
         };
         context
             .groups
-            .publish(group, &context.write_backlog, &reply, completion());
+            .publish(reply.group, &context.write_backlog, &command, completion());
     }
 }
 

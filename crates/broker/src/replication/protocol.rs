@@ -508,7 +508,8 @@ pub(super) enum Wire {
         queue: QueueId,
         call: Call,
     },
-    /// Like `Publish`, with the sender's wall clock. A message without targets is a direct reply.
+    /// Like `Publish`, with the sender's wall clock. A message without targets carries a direct
+    /// reply (`ForwardedReply::envelope`).
     TimedPublish {
         now_ms: u64,
         number: u64,

@@ -376,7 +376,7 @@ impl Connection {
             properties = properties.message_id(message_id.to_string());
             headers.push(GROUP_HEADER, Value::I64((message % GROUP_COUNT) as i64));
         }
-        // A reply with a copy takes another way between nodes.
+        // Replies with and without a copy must keep their order.
         if self.inbox.queue == Queue::Replies && message.is_multiple_of(2) {
             headers.push("BCC", Value::Array(vec![Value::from("nobody")]));
         }

@@ -26,8 +26,8 @@ impl Proxy {
             )
     }
 
-    /// Forwards a direct reply to the node of its requester, without an outcome. See
-    /// `Route::forward_replies`.
+    /// Forwards a direct reply to the node of its requester, without an outcome. Used only while
+    /// the cluster may have a node of release 0.3.0.
     pub(in crate::replication) fn forward_reply(
         &self,
         replication: &Replication,

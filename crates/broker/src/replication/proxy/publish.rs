@@ -282,8 +282,8 @@ impl Proxy {
             if targets.iter().len() == 0 {
                 // It follows the messages before it. A barrier names no requester.
                 inline.flush(&replication.engine);
-                let (replies, reply) = (&replication.engine.direct_replies, blob.as_new_message());
-                replies.deliver_by_routing_key(&replication.engine, &reply);
+                let replies = &replication.engine.direct_replies;
+                replies.deliver_forwarded(&replication.engine, &blob.as_new_message());
                 return Ok(());
             }
             let mut ids = targets.iter().map(QueueId);
