@@ -33,14 +33,13 @@ mod transaction_buffer;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use broker_core::channel::{ChannelMode, Prefetch, SettledTags, Transaction};
 use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ConsumerId, EntryId, ReturnCause, Settlement};
 use broker_core::{ConsumerTag, QueueName, Refusal, Timestamp};
 use smallvec::SmallVec;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use self::commit_wait::WaitingCommit;
 use self::publish_counts::PendingPublishCounts;
@@ -52,7 +51,7 @@ use crate::client::channel_state::ChannelState;
 use crate::engine::route_cache::RouteCache;
 use crate::engine::transient::TransientBatch;
 use crate::queue::Queue;
-use crate::replication::failover::settle_replay::LastSettlements;
+use crate::replication::failover::settle_replay::{CLOSE_TIMEOUT, LastSettlements};
 use crate::resources::client_objects::ObjectCharge;
 
 pub use self::consume::Consume;
@@ -61,9 +60,6 @@ pub use self::publish::Publish;
 pub use self::publish_parts::{PublishParts, PublishProgress, RefusedTargets};
 pub use self::reserve::PlannedMove;
 pub use self::topology::{BindExchange, BindQueue, DeclareExchange, DeclareQueue, QueueDeclared};
-
-/// How long a closing channel waits for its acks in unreplicated queues to be logged.
-const SETTLE_LOG_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// An AMQP channel of a session. Its owner must call [`Channel::close`] when it ends.
 pub struct Channel {
@@ -279,11 +275,12 @@ impl Channel {
         for group in &self.settled_groups {
             groups.channel_barrier(*group, backlog, channel);
         }
+        let end = Instant::now() + CLOSE_TIMEOUT;
+        node.wait_for_settlements(&self.last_settles).await;
         if !self.settled_groups.is_empty() {
             // The timeout keeps a full disk from blocking the close.
-            let _ = timeout(SETTLE_LOG_WAIT_MAX, channel.connection.wait_all_completed()).await;
+            let _ = timeout_at(end, channel.connection.wait_all_completed()).await;
         }
-        node.wait_for_settlements(&self.last_settles).await;
     }
 
     /// Closes the channel: cancels its consumers and requeues its unacked deliveries. It does not

@@ -50,11 +50,11 @@ const BARRIER_EVERY: Duration = Duration::from_secs(1);
 const MANY_SETTLEMENTS: usize = 1_024;
 
 /// How long a closing channel waits for its settlements to be committed. After that, their group is
-/// assumed to lack a majority.
+/// assumed to lack a majority or disk space.
 ///
 /// The time counts from the close and not from the settlement, so a prompt reply to a close always
 /// means that the settlements are committed.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 type Entries = SmallVec<[EntryId; 2]>;
 
