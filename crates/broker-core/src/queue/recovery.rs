@@ -144,9 +144,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// least once but keeps its position, so that a restart does not reorder messages that were
     /// never delivered.
     pub fn mark_maybe_delivered(&mut self, id: EntryId) {
-        let place = self.table.find(id);
-        if let Some(message) = place.and_then(|place| self.table.get_mut(place)) {
-            message.acquired_count = message.acquired_count.max(1);
+        if let Some(place) = self.table.find(id) {
+            self.table.mark_acquired(place);
         }
     }
 

@@ -232,6 +232,19 @@ impl<C: ContentHandle> MessageTable<C> {
         }
     }
 
+    /// Raises a message's acquired count to 1. Messages are usually marked in order, so the last
+    /// one of a chunk triggers an attempt to pack the chunk.
+    pub(super) fn mark_acquired(&mut self, place: TablePosition) {
+        if let Some(message) = self.get_mut(place) {
+            message.acquired_count = message.acquired_count.max(1);
+        }
+        if u64::from(place.slot()) + 1 == CHUNK_LEN
+            && let Some(chunk) = self.chunk_index(place.chunk())
+        {
+            self.chunks[chunk].try_pack();
+        }
+    }
+
     /// Replaces a message's handle and returns the old one. Handles are usually replaced in message
     /// order, so the last message of a chunk triggers an attempt to pack the chunk.
     pub(super) fn replace_content(&mut self, cell_index: CellIndex, content: C) -> Option<C> {

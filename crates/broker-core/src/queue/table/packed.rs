@@ -1,4 +1,4 @@
-//! The packed form of a full chunk of ready messages that were never delivered.
+//! The packed form of a full chunk of ready messages that were never requeued.
 //!
 //! Each attribute is a [`column`](super::column) of its differences from what the previous message
 //! predicts. Messages that follow each other in a file thus take little more than the bits in which
@@ -76,19 +76,22 @@ pub(super) struct PackedCells {
     first_offset: u32,
     level: u8,
     persistent: bool,
+    /// Whether all messages have an acquired count of 1 instead of 0.
+    is_marked: bool,
 }
 
 impl PackedCells {
     /// Packs a full chunk's cells. Returns `None` if a message is missing, was delivered, differs from
-    /// the first in level or persistence, or has a handle that cannot be packed.
+    /// the first in level, persistence or mark, or has a handle that cannot be packed.
     pub(super) fn pack<C: ContentHandle>(cells: &[Cell<C>]) -> Option<Self> {
         let first = cells.first()?.message.as_ref()?;
+        let is_marked = first.acquired_count > 0;
         let mut rows = Vec::with_capacity(cells.len());
         for cell in cells {
             let message = cell.message.as_ref()?;
             let is_plain = message.state == State::Ready
                 && message.delivery_count == 0
-                && message.acquired_count == 0
+                && message.acquired_count == u32::from(is_marked)
                 && message.level == first.level
                 && message.persistent == first.persistent;
             if !is_plain {
@@ -101,7 +104,10 @@ impl PackedCells {
                 expires_at: message.expires_at(),
             });
         }
-        (rows.len() as u64 == CHUNK_LEN).then(|| Self::new(first.level, first.persistent, &rows))
+        (rows.len() as u64 == CHUNK_LEN).then(|| Self {
+            is_marked,
+            ..Self::new(first.level, first.persistent, &rows)
+        })
     }
 
     /// Packs exactly `CHUNK_LEN` messages with increasing ids, and with this level and persistence.
@@ -112,6 +118,7 @@ impl PackedCells {
             first_offset: rows[0].handle[1],
             level,
             persistent,
+            is_marked: false,
         };
         let (mut columns, mut previous) = ([[0; CHUNK_LEN as usize]; COLUMNS], packed.origin());
         for (slot, row) in rows.iter().enumerate() {
@@ -151,6 +158,7 @@ impl PackedCells {
     fn message<C: ContentHandle>(&self, row: PackedRow) -> Message<C> {
         let mut message =
             Message::new(C::unpack(row.handle), row.bytes, self.level, row.expires_at);
+        message.acquired_count = u32::from(self.is_marked);
         message.persistent = self.persistent;
         message
     }

@@ -46,6 +46,17 @@ fn reports_states_in_packed_and_unpacked_chunks() {
 }
 
 #[test]
+fn a_chunk_of_marked_messages_is_packed_again() {
+    let (mut table, places) = filled(300);
+    for place in &places[..200] {
+        table.mark_acquired(*place);
+    }
+    assert!(table.chunks[0].is_packed());
+    let counts = [0, 127, 199, 200].map(|nth| table.get(places[nth]).unwrap().acquired_count);
+    assert_eq!(counts, [1, 1, 1, 0]);
+}
+
+#[test]
 fn finds_consecutive_ids_before_and_after_a_gap() {
     let mut table = MessageTable::new();
     let places = [10, 11, 12, 14, 15].map(|id| push(&mut table, EntryId(id), message(id)));

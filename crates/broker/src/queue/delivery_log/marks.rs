@@ -7,6 +7,9 @@ use crate::base::clock;
 use crate::format::ids::first_id_after;
 use crate::queue::QueueState;
 
+/// Bounds the list of ids, which would otherwise be larger than the index of a deep queue.
+const MARKS_PER_PASS: usize = 4_096;
+
 /// Not part of `DeliveryLog`, because the marks outlast a step-down.
 #[derive(Default)]
 pub(in crate::queue) struct RedeliveryMarks {
@@ -23,18 +26,28 @@ impl QueueState {
             return;
         }
         let (end, now) = (EntryId(first_id_after(handed_out_index)), clock::now());
-        let handed_out: Vec<EntryId> = self
-            .machine
-            .live_from(EntryId(0))
-            .take_while(|entry| entry.id < end)
-            .filter(|entry| entry.acquired_count == 0)
-            .filter(|entry| !matches!(entry.state, EntryState::Scheduled { until } if until > now))
-            .map(|entry| entry.id)
-            .collect();
-        self.marks.has_marked |= !handed_out.is_empty();
         self.marks.has_skipped_marks |= self.machine.has_work_state();
-        for id in handed_out {
-            self.machine.mark_maybe_delivered(id);
+        let mut from = EntryId(0);
+        loop {
+            let handed_out: Vec<EntryId> = self
+                .machine
+                .live_from(from)
+                .take_while(|entry| entry.id < end)
+                .filter(|entry| entry.acquired_count == 0)
+                .filter(
+                    |entry| !matches!(entry.state, EntryState::Scheduled { until } if until > now),
+                )
+                .map(|entry| entry.id)
+                .take(MARKS_PER_PASS)
+                .collect();
+            let Some(last) = handed_out.last() else {
+                return;
+            };
+            from = EntryId(last.0 + 1);
+            self.marks.has_marked = true;
+            for id in handed_out {
+                self.machine.mark_maybe_delivered(id);
+            }
         }
     }
 
