@@ -526,12 +526,9 @@ impl Engine {
                 BatchCommand::Watermark { queue, up_to_index } => {
                     self.journal_index
                         .record(entry.at, stream, entry.index, QueueId(queue));
-                    // In an unreplicated group, a watermark takes effect when it is staged.
-                    if is_replicated {
-                        contents
-                            .delivery_watermarks
-                            .push((QueueId(queue), up_to_index));
-                    }
+                    contents
+                        .delivery_watermarks
+                        .push((QueueId(queue), up_to_index));
                 }
                 BatchCommand::Returned {
                     queue,

@@ -36,6 +36,8 @@
 //! had. The watermark is logged ahead of the deliveries instead, and after a crash every message within
 //! its reach is marked `redelivered`. This can set the flag on a message that was never delivered. A
 //! clean shutdown requeues unacked messages with their exact counts and clears the watermark.
+//! In an unreplicated queue it reaches all recovered messages, because consumers do not wait for a
+//! slow or full disk there.
 //! `queue::delivery_log::watermark` defines the reach and has the stricter rule for replicated queues, and
 //! `queue::delivery_log::lost_deliveries` logs some deliveries after all, for the delivery limit.
 //!
@@ -85,10 +87,12 @@ pub(crate) struct CheckpointState {
     watermark: u64,
     /// Whether a watermark was logged since the node started.
     has_logged_watermark: bool,
+    /// Whether one of those is on disk. Set only for an unreplicated queue.
+    has_durable_watermark: bool,
 }
 
 /// How many log entries a new watermark is ahead of the delivery that caused it. One watermark thus
-/// serves dozens of batches, and after a crash the messages of at most this many entries are marked
+/// serves dozens of batches, and after a failover the messages of at most this many entries are marked
 /// `redelivered` without having been delivered. The watermark's reach adds to that (see
 /// `queue::delivery_log::watermark`).
 pub(crate) const WATERMARK_AHEAD: u64 = 64;
@@ -144,6 +148,7 @@ impl CheckpointState {
             delivery_states: checkpoint.delivery_states,
             watermark: checkpoint.watermark,
             has_logged_watermark: false,
+            has_durable_watermark: false,
         }
     }
 
@@ -163,9 +168,13 @@ impl CheckpointState {
         self.watermark = self.watermark.max(up_to_index);
     }
 
-    /// Returns whether the node has logged a watermark for the queue since it started.
-    pub(crate) fn has_logged_watermark(&self) -> bool {
-        self.has_logged_watermark
+    /// Returns whether a watermark has reached the disk since the node started.
+    pub(crate) fn has_durable_watermark(&self) -> bool {
+        self.has_durable_watermark
+    }
+
+    pub(crate) fn on_watermark_durable(&mut self) {
+        self.has_durable_watermark = true;
     }
 
     /// Applies a watermark that is replayed from the log. Zero clears it.

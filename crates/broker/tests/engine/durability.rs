@@ -129,6 +129,31 @@ async fn an_ack_survives_a_crash_once_its_channel_has_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deliveries_far_beyond_the_stored_watermark_are_flagged_after_a_crash() {
+    let (dir, broker, mut client) = start_with_client().await;
+    client.declare("q", true, &[]).await;
+    assert_eq!(client.get("q").await, None);
+    client.channel.confirm_select().unwrap();
+    for count in 1..=120 {
+        client.publish("", "q", "m");
+        client.channel.end_turn();
+        client.confirmed(count).await;
+    }
+
+    // The copy is a disk that completes no write during the deliveries.
+    let crashed = tempfile::tempdir().unwrap();
+    copy_files(dir.path(), crashed.path());
+    copy_files(&dir.path().join("journal"), &crashed.path().join("journal"));
+    let restarted = open(crashed.path()).await;
+    let mut later = Client::connect(&restarted);
+    for _ in 0..120 {
+        assert_eq!(client.get("q").await, Some(("m".into(), false)));
+        assert_eq!(later.get("q").await, Some(("m".into(), true)));
+    }
+    broker.shutdown().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operators_purge_survives_a_crash_once_it_is_answered() {
     for arguments in [&quorum()[..], &[]] {
         let (dir, broker, mut client) = start_with_client().await;

@@ -116,9 +116,16 @@ impl QueueState {
         self.hold_back_uncovered();
     }
 
-    /// Marks the messages within the reach of the watermark as redelivered. A queue that is not
-    /// replicated needs the reach too: after an idle period, it delivers before the next watermark is
-    /// on disk.
+    /// Extends a recovered watermark to all messages. An unreplicated queue does not wait for its
+    /// later watermarks, so it may have delivered any number of messages beyond the one on disk.
+    pub(in crate::queue) fn extend_recovered_watermark(&mut self) {
+        if self.checkpoint.watermark() > 0 {
+            let newest = self.machine.last_id().map_or(0, index_of);
+            self.checkpoint.raise_watermark(newest);
+        }
+    }
+
+    /// Marks the messages within the reach of the watermark as redelivered.
     pub(in crate::queue) fn mark_redelivered(&mut self) {
         self.mark_redelivered_up_to(reach_of(self.checkpoint.watermark(), &self.machine));
     }
@@ -187,7 +194,7 @@ impl Queue {
                 .then_some(group);
         }
         let mut state = self.lock()?;
-        if state.checkpoint.has_logged_watermark() {
+        if state.checkpoint.has_durable_watermark() {
             return None;
         }
         let newest = state.machine.last_id().map_or(0, index_of);
@@ -280,6 +287,10 @@ impl Queue {
         up_to_index: u64,
         deferred: &mut Deferred,
     ) {
+        if !self.driver.is_replicated() {
+            self.with_state_unloaded(|state| state.checkpoint.on_watermark_durable());
+            return;
+        }
         self.with_state(|state| state.commit_watermark(up_to_index));
         self.with_machine(context, deferred, |_, _, _| {});
         // The length limits have spared messages for consumers that may have left since.

@@ -77,6 +77,18 @@ fn deliveries_beyond_the_limit_of_one_check_are_recorded_by_the_next() {
 }
 
 #[test]
+fn every_client_waits_until_the_first_watermark_is_durable() {
+    let dir = tempfile::tempdir().unwrap();
+    let context = context(dir.path());
+    let queue = queue(&context, QueueSettings::default(), 1);
+    for _ in 0..2 {
+        assert_eq!(queue.needs_first_watermark(&context), Some(GroupId(1)));
+    }
+    queue.on_watermark_committed(&context, 64, &mut Deferred::default());
+    assert_eq!(queue.needs_first_watermark(&context), None);
+}
+
+#[test]
 fn the_first_deliveries_are_recorded_ahead_unless_the_queue_is_paused() {
     let dir = tempfile::tempdir().unwrap();
     let context = context(dir.path());
