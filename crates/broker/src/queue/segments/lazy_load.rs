@@ -106,6 +106,9 @@ fn load_all(state: &mut QueueState) {
         }
     }
     let driver = state.unloaded.take().map(|unloaded| unloaded.driver);
+    if matches!(driver, Some(QueueDriver::Logged(_))) {
+        state.extend_recovered_watermark();
+    }
     // Only the leader runs queue rules. A follower does this when it becomes the leader.
     let leads = failing
         .zip(driver)
