@@ -274,6 +274,10 @@ impl Proxy {
             })
         {
             replication.context().groups.flush_group(group);
+            // Only a replicated queue holds its deliveries back until that commit. The caller retries.
+            if !queue.driver.is_replicated() && queue.counts().ready > 0 {
+                return CallResponse::Error(WireError::Unavailable);
+            }
         }
         let held: Vec<EntryId> = held.iter().copied().map(EntryId).collect();
         let consumer = Consumer {
