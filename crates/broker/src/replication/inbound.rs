@@ -8,7 +8,7 @@ use cluster::{Capability, NodeId, PeerStatus, Service};
 
 use super::Replication;
 use super::protocol::delivery::Delivery;
-use super::protocol::{self, CallResponse, Wire, WireError};
+use super::protocol::{self, Call, CallResponse, Wire, WireError};
 use super::proxy::held_batches::ReceivedBatch;
 use super::rpc::{Leader, Lifetime};
 use crate::base::clock;
@@ -83,19 +83,28 @@ impl Service for Replication {
     }
 }
 
+/// Returns false for the messages that idle nodes also exchange.
+///
+/// Those include queries. One that changes something counts through its effects, as the same HTTP
+/// request to this node would.
+fn is_activity(message: &Wire) -> bool {
+    match message {
+        Wire::Call { call, .. } | Wire::TimedCall { call, .. } => !matches!(call, Call::Query(_)),
+        Wire::Response { response, .. } => !matches!(response, CallResponse::Query(_)),
+        Wire::LeaseRequest { .. }
+        | Wire::LeaseGrant { .. }
+        | Wire::LatencyProbe { .. }
+        | Wire::LatencyReport { .. }
+        | Wire::ClockReport { .. }
+        | Wire::QueueDepth { .. }
+        | Wire::StreamReports(_) => false,
+        _ => true,
+    }
+}
+
 impl Replication {
     pub(super) fn dispatch_message(&self, from: NodeId, message: Wire) {
-        let is_periodic = matches!(
-            message,
-            Wire::LeaseRequest { .. }
-                | Wire::LeaseGrant { .. }
-                | Wire::LatencyProbe { .. }
-                | Wire::LatencyReport { .. }
-                | Wire::ClockReport { .. }
-                | Wire::QueueDepth { .. }
-                | Wire::StreamReports(_)
-        );
-        if !is_periodic {
+        if is_activity(&message) {
             self.context().activity.record();
         }
         match message {
@@ -428,4 +437,36 @@ impl Replication {
 
 fn entry_ids(entries: Vec<u64>) -> Vec<EntryId> {
     entries.into_iter().map(EntryId).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use broker_core::metadata::QueueId;
+
+    use super::*;
+
+    #[test]
+    fn calls_are_activity_unless_they_are_queries() {
+        let (number, queue) = (1, QueueId(0));
+        let plain = |call| Wire::Call {
+            number,
+            queue,
+            call,
+        };
+        let timed = |call| Wire::TimedCall {
+            deadline_ms: 0,
+            number,
+            queue,
+            call,
+        };
+        let reply = |response| Wire::Response { number, response };
+        assert!(!is_activity(&plain(Call::Query(Bytes::new()))));
+        assert!(!is_activity(&timed(Call::Query(Bytes::new()))));
+        assert!(!is_activity(&reply(CallResponse::Query(Bytes::new()))));
+        assert!(is_activity(&plain(Call::Redeclare)));
+        assert!(is_activity(&timed(Call::Redeclare)));
+        assert!(is_activity(&reply(CallResponse::Error(
+            WireError::Unavailable
+        ))));
+    }
 }
