@@ -28,15 +28,14 @@ const FRAME_BYTES_MAX: usize = 576 << 20;
 const READ_BYTES: usize = 256 << 10;
 /// The most that is reserved for a frame before it has arrived.
 const EXPECTED_BYTES_MAX: usize = 16 << 20;
+/// How often the listener checks whether the links have been dropped.
+const STOP_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn listen(links: Weak<Links>, config: LinkConfig, peers: Arc<Peers>) {
     let streams = Arc::new(IncomingStreams::default());
     let unanswered = Arc::new(UnansweredHandshakes::default());
-    loop {
-        if links.strong_count() == 0 {
-            return;
-        }
-        match time::timeout(Duration::from_secs(1), config.network.accept()).await {
+    while let Some(check_at) = links.upgrade().map(|own| own.next_tick(STOP_CHECK_EVERY)) {
+        match time::timeout_at(check_at, config.network.accept()).await {
             Ok(Ok((stream, address))) => {
                 let (links, config) = (links.clone(), config.clone());
                 let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
