@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::encoding;
+use super::pacing::DISTANT_FROM;
 use super::replica::Replica;
 use super::types::{Append, AppendResult, LogId, NotReachable, Vote, last_of};
 use super::validation;
@@ -97,6 +98,14 @@ impl AppendCall {
             replica
                 .followers
                 .accepted(self.to.0, term, self.since, can_lead);
+        }
+        if !self.has_entries() {
+            // A fast reply proves that the member is near, which the few probes of a new, busy link
+            // can miss. A slow one proves nothing, because it may have waited for a sync.
+            let time = self.since.elapsed();
+            if time < DISTANT_FROM {
+                replica.links.record_round_trip(self.to, time);
+            }
         }
         Poll::Ready(Ok(result))
     }
