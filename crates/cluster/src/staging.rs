@@ -226,6 +226,16 @@ impl Drop for RollbackGuard<'_> {
     }
 }
 
+/// Returns the capacity for the batch that follows one of this size.
+fn next_capacity(bytes: usize) -> usize {
+    if bytes < BATCH_LARGE_BYTES {
+        bytes.max(BUFFER_BYTES_MIN)
+    } else {
+        // A busy group's batches end with the commands that make them large, so their sizes vary.
+        bytes.clamp(2 * BATCH_LARGE_BYTES, BATCH_BYTES)
+    }
+}
+
 impl<C> StagingState<C> {
     fn add(
         &mut self,
@@ -259,9 +269,9 @@ impl<C> StagingState<C> {
         self.full.push_back(batch);
     }
 
-    /// Takes the current batch, and starts the next one with about the same capacity.
+    /// Takes the current batch, and starts the next one.
     fn cut(&mut self) -> Batch<C> {
-        let capacity = self.buffer.len().clamp(BUFFER_BYTES_MIN, BATCH_BYTES);
+        let capacity = next_capacity(self.buffer.len());
         let mut buffer = mem::replace(&mut self.buffer, Vec::with_capacity(capacity));
         // The payload stays in memory as long as any of its items, so it must not have much spare
         // capacity.
