@@ -12,6 +12,7 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::{Instant as _, ServerState};
 use serde::Serialize;
 use storage::LogStreamId;
+use tokio::time::{Instant, sleep};
 
 use super::announcement::{AnnouncedLeader, NonMemberView};
 use super::latest::Latest;
@@ -22,6 +23,9 @@ use super::types::{LogId, Raft, TypeConfig};
 use super::validation::Accepted;
 use crate::group::NodeId;
 use crate::links::{LinkFrameKind, Links, Unreachable};
+
+/// While a leader's requests come faster than this, [`next_change`] polls instead of waking for each.
+const BUSY_POLL_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) struct Replica {
     pub(super) stream: LogStreamId,
@@ -290,11 +294,16 @@ pub(super) fn next_change(raft: &Raft) -> impl Future<Output = bool> + Send + us
     let mut metrics = raft.server_metrics();
     let before = summary(&metrics.borrow_and_update());
     async move {
+        let mut busy_until = Instant::now();
         while metrics.changed().await.is_ok() {
             let now = summary(&metrics.borrow_watched());
             if now != before {
                 return now.0 != ServerState::Shutdown;
             }
+            if Instant::now() < busy_until {
+                sleep(BUSY_POLL_EVERY).await;
+            }
+            busy_until = Instant::now() + BUSY_POLL_EVERY;
         }
         false
     }
