@@ -42,6 +42,10 @@ impl Pacing {
         (round_trip >= DISTANT_FROM).then(|| round_trip / BATCHES_PER_ROUND_TRIP)
     }
 
+    pub(super) fn is_near(&self) -> bool {
+        self.interval().is_none()
+    }
+
     pub(super) fn on_submitted(&self) {
         if self.interval().is_some() {
             *self.submitted_at.lock() = Some(Instant::now());

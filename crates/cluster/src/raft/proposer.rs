@@ -1,18 +1,29 @@
 //! The task that submits a leader's proposals to openraft, in order.
+//!
+//! A near member has only one small request in flight (`append_stream`), so a proposal that arrives
+//! meanwhile cannot be sent yet. It waits here, and then shares the leader's sync with others.
 
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
 use openraft::impls::OneshotResponder;
 use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
 
 use super::pending::ProposerRequest;
 use super::types::{Command, Raft, TypeConfig, leader_id};
+use crate::staging::BATCH_LARGE_BYTES;
 
 const LEASE_POLL: Duration = Duration::from_millis(5);
+/// The longest that a proposal waits for the outcome of the previous ones.
+const OUTCOME_WAIT_MAX: Duration = Duration::from_millis(3);
 
 /// A command that is not appended is dropped, which notifies its proposer.
-pub(super) async fn run(raft: Raft, mut requests: mpsc::UnboundedReceiver<ProposerRequest>) {
+pub(super) async fn run(
+    raft: Raft,
+    mut requests: mpsc::UnboundedReceiver<ProposerRequest>,
+    is_majority_near: impl Fn() -> bool,
+) {
     let (mut received, mut commands) = (Vec::new(), Vec::new());
     while requests.recv_many(&mut received, usize::MAX).await > 0 {
         let mut received = received.drain(..).peekable();
@@ -24,7 +35,9 @@ pub(super) async fn run(raft: Raft, mut requests: mpsc::UnboundedReceiver<Propos
                     {
                         continue;
                     }
-                    if let Err(error) = append(&raft, term, &commands).await {
+                    let bytes: usize = commands.iter().map(|command| command.payload.len()).sum();
+                    let awaits_outcome = bytes < BATCH_LARGE_BYTES && is_majority_near();
+                    if let Err(error) = append(&raft, term, &commands, awaits_outcome).await {
                         tracing::debug!(%error, "dropped a batch: the replica group has stopped");
                     }
                     commands.clear();
@@ -40,7 +53,12 @@ pub(super) async fn run(raft: Raft, mut requests: mpsc::UnboundedReceiver<Propos
 
 /// Appends the commands if this node leads in that term. openraft refuses them while it has no
 /// lease, as at the start of a term, and then they wait.
-async fn append(raft: &Raft, term: u64, commands: &[Command]) -> Result<(), Fatal<TypeConfig>> {
+async fn append(
+    raft: &Raft,
+    term: u64,
+    commands: &[Command],
+    awaits_outcome: bool,
+) -> Result<(), Fatal<TypeConfig>> {
     loop {
         let (responder, mut outcome) = OneshotResponder::new_pair();
         let mut responder = Some(responder);
@@ -51,13 +69,19 @@ async fn append(raft: &Raft, term: u64, commands: &[Command]) -> Result<(), Fata
         writing
             .with_leader(leader_id(term, *raft.node_id()))
             .await?;
-        // After this, openraft has appended or refused all of them.
-        raft.with_raft_state(|_| ()).await?;
-        match outcome.try_recv() {
-            Ok(Err(ClientWriteError::ForwardToLeader(refusal)))
+        let outcome =
+            if awaits_outcome && let Ok(known) = timeout(OUTCOME_WAIT_MAX, &mut outcome).await {
+                known.ok()
+            } else {
+                // After this, openraft has appended or refused all of them.
+                raft.with_raft_state(|_| ()).await?;
+                outcome.try_recv().ok()
+            };
+        match outcome {
+            Some(Err(ClientWriteError::ForwardToLeader(refusal)))
                 if refusal.reason == ForwardReason::LeaseExpired => {}
             _ => return Ok(()),
         }
-        tokio::time::sleep(LEASE_POLL).await;
+        sleep(LEASE_POLL).await;
     }
 }

@@ -77,7 +77,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (sender, receiver) = mpsc::unbounded_channel();
         self.replica.raft.set(raft.clone());
         self.proposals.set(sender);
-        tokio::spawn(proposer::run(raft.clone(), receiver));
+        let group = Arc::downgrade(self);
+        let is_near = move || group.upgrade().is_some_and(|group| group.pacing.is_near());
+        tokio::spawn(proposer::run(raft.clone(), receiver, is_near));
         let watcher = tokio::spawn(watch_leader(Arc::downgrade(self), raft.clone()));
         let timer = tokio::spawn(Self::run_election_timer(
             Arc::downgrade(self),
