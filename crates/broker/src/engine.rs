@@ -44,6 +44,7 @@ mod memory_monitor;
 mod metadata_events;
 pub(crate) mod metadata_machine;
 mod placement;
+mod postponed_dead_letters;
 mod propose;
 mod queue_ops;
 mod recent_history;
@@ -75,6 +76,7 @@ use self::default_queue_limits::DefaultQueueScans;
 use self::direct_reply::DirectReplies;
 use self::hooks::{ClusterHandles, ClusterHooks};
 use self::maintenance::Maintenance;
+use self::postponed_dead_letters::PostponedSources;
 use self::recent_history::RecentHistories;
 use self::streams::Streams;
 use self::tombstones::Tombstones;
@@ -138,6 +140,7 @@ pub(crate) struct Engine {
     pub(crate) apply_pool: OnceLock<ApplyPool>,
     streams: Streams,
     waiting_dead_letters: WaitingDeadLetters,
+    postponed_sources: PostponedSources,
     default_queue_scans: DefaultQueueScans,
     pub(crate) weak_engine: Weak<Self>,
     /// This node has applied the declaration of every queue with a lower id. Such a queue is either
@@ -189,6 +192,7 @@ impl Engine {
             apply_pool: OnceLock::new(),
             streams: Streams::default(),
             waiting_dead_letters: WaitingDeadLetters::default(),
+            postponed_sources: PostponedSources::default(),
             default_queue_scans: DefaultQueueScans::default(),
             weak_engine: weak_engine.clone(),
             known_queues_below: AtomicU64::new(0),

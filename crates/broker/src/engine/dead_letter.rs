@@ -66,7 +66,9 @@ fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     let mut jobs = next(false);
     while let Some(batch) = jobs {
         for job in &batch {
-            publish(engine, queue, job);
+            if !engine.postpone_dead_letter(queue, job) {
+                publish(engine, queue, job);
+            }
             engine.context.dead_letters_in_flight.complete();
         }
         jobs = next(true);

@@ -304,6 +304,8 @@ impl DeadLetterJob {
 pub(crate) struct OutgoingDeadLetters {
     waiting: Vec<DeadLetterJob>,
     is_publishing: bool,
+    /// Those that wait for a metadata lease, in order. They are added again when they are resent.
+    pub(crate) postponed: Vec<EntryId>,
     /// How many have been added so far, and how many of them have been published.
     pub(super) added: u64,
     pub(super) published: u64,
@@ -319,6 +321,17 @@ impl OutgoingDeadLetters {
     pub(crate) fn push(&mut self, job: DeadLetterJob) {
         self.added += 1;
         self.waiting.push(job);
+    }
+
+    /// Postpones a dead letter of the current batch, unless the node has a lease and no earlier one
+    /// is postponed. Returns whether it did.
+    pub(crate) fn postpone(&mut self, entry: EntryId, has_lease: bool) -> bool {
+        if has_lease && self.postponed.is_empty() {
+            return false;
+        }
+        self.added -= 1;
+        self.postponed.push(entry);
+        true
     }
 
     /// Takes the next dead letters to publish. Returns `None` if there are none, or if another

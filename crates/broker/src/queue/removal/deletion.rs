@@ -17,7 +17,8 @@ use crate::queue::{Deferred, NO_DEADLINE, Queue, QueueState};
 const DELETION_TIMEOUT: Millis = Millis(METADATA_MS_MAX + 1_000);
 
 const DEAD_LETTER_POLL: Duration = Duration::from_millis(5);
-/// How long a deletion waits for dead letters that make no progress, unless they wait for the disk.
+/// How long a deletion waits for dead letters that make no progress, unless they wait for the disk or
+/// for a lease.
 const DEAD_LETTER_STALL_MAX: Duration = Duration::from_secs(1);
 
 /// The progress of a queue that has dead letters to publish.
@@ -26,6 +27,7 @@ struct DeadLetterProgress {
     /// The value of `published` once the present ones are published.
     end: u64,
     is_reading: bool,
+    awaits_lease: bool,
 }
 
 impl Queue {
@@ -33,10 +35,12 @@ impl Queue {
         let progress = self.with_state_unloaded(|state| {
             let letters = state.dead_letters.as_deref();
             let (added, published) = letters.map_or((0, 0), |own| (own.added, own.published));
+            let postponed = letters.map_or(0, |own| own.postponed.len() as u64);
             let ahead = state.read_ahead.as_deref();
             DeadLetterProgress {
                 published,
-                end: added + state.machine.unsent_dead_letters(),
+                end: added + postponed + state.machine.unsent_dead_letters(),
+                awaits_lease: postponed > 0,
                 is_reading: ahead.is_some_and(|ahead| ahead.dead_letters.is_some())
                     && state.machine.next_unread_dead_letter().is_some(),
             }
@@ -62,7 +66,7 @@ impl Queue {
             let Some(next) = self.dead_letter_progress(context) else {
                 return;
             };
-            if next.is_reading || next.published > published {
+            if next.is_reading || next.awaits_lease || next.published > published {
                 (published, progress_at) = (next.published, Instant::now());
             }
         }
