@@ -703,11 +703,12 @@ impl QueueState {
         });
     }
 
-    /// Clears the record of which targets have received its republished messages. Called when the
-    /// queue is deleted or this node stops leading it.
+    /// Clears the record of which targets have received its republished messages, and of which are
+    /// postponed. Called when the queue is deleted or this node stops leading it.
     fn clear_republish_progress(&mut self) {
         if let Some(letters) = &mut self.dead_letters {
             letters.progress = Default::default();
+            letters.postponed = Vec::new();
         }
     }
 

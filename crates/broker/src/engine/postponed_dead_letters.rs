@@ -42,16 +42,11 @@ impl Engine {
     pub(crate) fn send_postponed_dead_letters(&self) {
         let sources = mem::take(&mut *self.postponed_sources.0.lock());
         for source in sources.into_iter().filter_map(|id| self.context.queue(id)) {
-            let entries = source.with_state(|state| {
-                let letters = state.dead_letters.as_deref_mut();
-                letters.map(|letters| mem::take(&mut letters.postponed))
+            let is_done = self.with_queue(&source, |deferred| {
+                source.resend_postponed_dead_letters(&self.context, deferred)
             });
-            if let Some(entries) = entries.flatten()
-                && !self.context.is_remote(&source)
-            {
-                self.with_queue(&source, |deferred| {
-                    source.resend_dead_letters(&self.context, &entries, deferred)
-                });
+            if !is_done {
+                self.postponed_sources.0.lock().insert(source.id);
             }
         }
     }

@@ -123,6 +123,30 @@ impl Queue {
         });
     }
 
+    /// Publishes the postponed dead letters. Returns false, and does nothing, while another thread
+    /// has later ones to postpone, because they would overtake these.
+    pub(crate) fn resend_postponed_dead_letters(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        deferred: &mut Deferred,
+    ) -> bool {
+        let Some(mut state) = self.lock() else {
+            return true;
+        };
+        let letters = state.dead_letters.get_or_insert_default();
+        if letters.is_publishing || !letters.waiting.is_empty() {
+            return false;
+        }
+        let entries = mem::take(&mut letters.postponed);
+        if !state.deleted && !self.has_stepped_down(context, &state) {
+            self.suspend_if_fenced(context, &mut state);
+            let (machine, effects) = state.machine_and_effects();
+            machine.resend_dead_letters(&entries, effects);
+            self.run(context, clock::now(), &mut state, deferred);
+        }
+        true
+    }
+
     pub(super) fn enqueue_dead_letter(
         &self,
         context: &QueueContext,
@@ -305,7 +329,7 @@ pub(crate) struct OutgoingDeadLetters {
     waiting: Vec<DeadLetterJob>,
     is_publishing: bool,
     /// Those that wait for a metadata lease, in order. They are added again when they are resent.
-    pub(crate) postponed: Vec<EntryId>,
+    pub(super) postponed: Vec<EntryId>,
     /// How many have been added so far, and how many of them have been published.
     pub(super) added: u64,
     pub(super) published: u64,
