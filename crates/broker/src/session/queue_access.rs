@@ -2,6 +2,7 @@
 //! on which node leads the queue.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use amqp::Table;
 use broker_core::Refusal;
@@ -11,8 +12,10 @@ use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, RemovalReason
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
 use cluster::NodeId;
+use tokio::time::timeout;
 
 use super::node::Node;
+use crate::base::limits::METADATA_MS_MAX;
 use crate::base::offload;
 use crate::client::channel_state::ChannelState;
 use crate::engine::direct_reply::remote_requester_node;
@@ -332,13 +335,33 @@ impl Node {
         Err(no_leader_refusal(queue))
     }
 
+    /// Waits until a queue's dead letters are published. Fails on a node that is still cut off after
+    /// the time limit of a metadata change, because they may wait for a lease indefinitely.
+    async fn wait_for_dead_letters_of(&self, queue: &Queue) -> Result<(), Refusal> {
+        let limit = Duration::from_millis(METADATA_MS_MAX);
+        let mut published = std::pin::pin!(queue.wait_for_dead_letters(self.context()));
+        while timeout(limit, &mut published).await.is_err() {
+            if self.is_cut_off() {
+                let Queue { name, vhost, .. } = queue;
+                let what = format!(
+                    "queue '{name}' in vhost '{vhost}' was not deleted, because it has pending dead \
+                     letters; try again when this node has caught up with the cluster"
+                );
+                return Err(Refusal::NoMajority { what: what.into() });
+            }
+        }
+        Ok(())
+    }
+
     /// Checks the conditions and proposes the deletion, which is void if its round ends first.
     async fn try_delete_queue(
         &self,
         queue: &Queue,
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
-        queue.wait_for_dead_letters(self.context()).await;
+        if queue.has_unpublished_dead_letters(self.context()) {
+            Box::pin(self.wait_for_dead_letters_of(queue)).await?;
+        }
         // The metadata refuses conditions for a quorum queue, so that queue must not close for them.
         let is_classic = queue.kind == QueueKind::Classic;
         let (unused, empty) = (
