@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use amqp::Value;
 use broker_core::MetadataChange;
 use broker_core::metadata::{Feature, GroupId, NodeId, QueueDeclaration, initial_changes};
 use broker_core::queue::{EntryId, Settlement};
@@ -12,11 +13,30 @@ use tempfile::TempDir;
 use test_kit::wait::until;
 
 use super::Broker;
+use crate::engine::testing::publish;
 use crate::options::BrokerOptions;
 use crate::queue::Queue;
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::protocol::{Call, CallResponse};
 use crate::replication::{ClusterMember, ClusterOptions};
+
+fn declare_quorum_queue(name: &str, mut arguments: Vec<(&str, Value)>) -> MetadataChange {
+    arguments.push(("x-queue-type", "quorum".into()));
+    MetadataChange::DeclareQueue(QueueDeclaration {
+        vhost: "/".into(),
+        queue: name.into(),
+        server_named: false,
+        durable: true,
+        exclusive: false,
+        auto_delete: false,
+        arguments: arguments.into_iter().collect(),
+        connection: None,
+        user: None,
+        node: NodeId(1),
+        groups: 1,
+        group: None,
+    })
+}
 
 /// Starts a cluster in which every node is a member of group 1, and declares a quorum queue.
 async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
@@ -46,20 +66,7 @@ async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
         broker.readiness().is_ok() && broker.metadata().has_feature(Feature::MessageAccounting)
     };
     until("the nodes are ready", || brokers.iter().all(is_ready)).await;
-    let declaration = MetadataChange::DeclareQueue(QueueDeclaration {
-        vhost: "/".into(),
-        queue: "q".into(),
-        server_named: false,
-        durable: true,
-        exclusive: false,
-        auto_delete: false,
-        arguments: [("x-queue-type", "quorum")].into_iter().collect(),
-        connection: None,
-        user: None,
-        node: NodeId(1),
-        groups: 1,
-        group: None,
-    });
+    let declaration = declare_quorum_queue("q", Vec::new());
     let first_run = initial_changes(&"/".into(), &"guest".into(), "".into(), "".into());
     for change in first_run.into_iter().chain([declaration]) {
         brokers[0].apply(&change).await.unwrap();
@@ -164,4 +171,55 @@ async fn a_node_that_no_longer_leads_does_not_pass_on_the_purge_of_another_node(
     for broker in brokers {
         broker.shutdown().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_without_a_lease_postpones_its_dead_letters_and_keeps_their_order() {
+    let (_dir, broker, target) = leader_of_a_queue().await;
+    let (engine, context) = (&broker.node().engine, broker.node().context());
+    let replication = broker.node().replication.clone().unwrap();
+    let arguments = vec![
+        ("x-message-ttl", Value::I32(1)),
+        ("x-overflow", "reject-publish".into()),
+        ("x-dead-letter-strategy", "at-least-once".into()),
+        ("x-dead-letter-exchange", "".into()),
+        ("x-dead-letter-routing-key", "q".into()),
+    ];
+    let declaration = declare_quorum_queue("source", arguments);
+    broker.apply(&declaration).await.unwrap();
+    let mut queues = context.all_queues().into_iter();
+    let source = queues.find(|queue| queue.id != target.id).unwrap();
+    let pending = || source.with_state(|state| state.machine.counts().dead_lettering);
+    let arrived = || {
+        let bodies = target.with_state(|state| {
+            Vec::from_iter(state.machine.live_from(EntryId(0)).map(|entry| {
+                let loaded = context.load_blob(target.store(), &entry.content).unwrap();
+                loaded.blob().unwrap().body[0]
+            }))
+        });
+        bodies.unwrap()
+    };
+    until("the leader may remove messages", || {
+        !context.is_fenced(source.driver)
+    })
+    .await;
+
+    replication.lease.set_withheld(&replication, true);
+    for body in 1..=3 {
+        publish(engine, "source", &[body]);
+    }
+    until("the messages expire", || {
+        pending() == Some(3) || !arrived().is_empty()
+    })
+    .await;
+    context.dead_letters_in_flight.wait_all_completed().await;
+    // Any dead letter that was routed precedes this message in the log.
+    publish(engine, "q", &[0]);
+    until("a later message arrives", || arrived().contains(&0)).await;
+    assert_eq!(arrived(), [0]);
+
+    replication.lease.set_withheld(&replication, false);
+    until("the dead letters are confirmed", || pending() == Some(0)).await;
+    assert_eq!(arrived(), [0, 1, 2, 3]);
+    broker.shutdown().await.unwrap();
 }

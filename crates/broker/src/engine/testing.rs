@@ -9,6 +9,8 @@ use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 use storage::Storage;
 
+use super::internal_publish::InternalMessage;
+use super::transient::TransientBatch;
 use super::{Engine, EngineOptions};
 use crate::base::data_dir::DataDir;
 use crate::client::flow::FlowOptions;
@@ -27,6 +29,21 @@ pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
         observer: None,
     };
     Engine::new(options, storage, None)
+}
+
+/// Publishes a message to a queue in `/`, without waiting for it.
+pub(crate) fn publish(engine: &Engine, queue: &str, body: &[u8]) {
+    let message = InternalMessage {
+        exchange: "",
+        key: queue,
+        headers: &Default::default(),
+        properties: &[0, 0],
+        body,
+        persistent: true,
+    };
+    let mut turn = TransientBatch::default();
+    message.publish(engine, &VhostName::new("/"), &mut turn);
+    turn.flush(engine);
 }
 
 pub(crate) fn transient_queue() -> QueueRecord {

@@ -292,6 +292,21 @@ impl Lease {
         }
     }
 
+    /// Ends the lease and prevents its renewal, as if the node could not apply the metadata log, or
+    /// allows the renewal again.
+    #[cfg(test)]
+    pub(crate) fn set_withheld(&self, replication: &Replication, is_withheld: bool) {
+        let metadata = replication.metadata_group().expect("the node has started");
+        let grant = PendingGrant {
+            requested_at: Instant::now(),
+            last_index: u64::MAX,
+            term: metadata.status().term,
+        };
+        let mut state = self.metadata_lease.state.lock();
+        state.lease_start = None;
+        state.pending_grant = is_withheld.then_some(grant);
+    }
+
     /// Sets or clears the mark on another thread, because that writes to the disk.
     fn tick_mark(&self, replication: &Replication) {
         let Some(local) = replication.context().groups.status(LOCAL_GROUP) else {
