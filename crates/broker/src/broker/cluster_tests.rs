@@ -175,13 +175,22 @@ async fn a_node_that_no_longer_leads_does_not_pass_on_the_purge_of_another_node(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_lease_postpones_its_dead_letters_and_keeps_their_order() {
+    assert_dead_letters_wait_for_a_lease("at-least-once").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn at_most_once_dead_letters_of_a_quorum_queue_also_wait_for_a_lease() {
+    assert_dead_letters_wait_for_a_lease("at-most-once").await;
+}
+
+async fn assert_dead_letters_wait_for_a_lease(strategy: &str) {
     let (_dir, broker, target) = leader_of_a_queue().await;
     let (engine, context) = (&broker.node().engine, broker.node().context());
     let replication = broker.node().replication.clone().unwrap();
     let arguments = vec![
         ("x-message-ttl", Value::I32(1)),
         ("x-overflow", "reject-publish".into()),
-        ("x-dead-letter-strategy", "at-least-once".into()),
+        ("x-dead-letter-strategy", strategy.into()),
         ("x-dead-letter-exchange", "".into()),
         ("x-dead-letter-routing-key", "q".into()),
     ];
