@@ -4,7 +4,11 @@
 //! the dead letter, and the source would then remove its only copy.
 //!
 //! A postponed dead letter stays in flight in its source. That bounds their number, and the next leader
-//! sends them if this one steps down.
+//! sends them if this one steps down. Those that the source does not keep are not postponed: they would
+//! wait only in memory, where a crash loses them.
+//!
+//! `default_dead_letters` has a list of its own, because later dead letters must pass those that wait for
+//! the default queue. Here they must not, so the list is under the queue's lock.
 
 use std::collections::BTreeSet;
 use std::mem;
