@@ -17,8 +17,8 @@ use super::Engine;
 use crate::base::clock;
 use crate::resources::trim::MemoryLevel;
 
-/// The time between two ticks.
-const TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// The time between two ticks. They share the wake-ups of an idle node's other tasks.
+const TICK_INTERVAL: Duration = TickGrid::IDLE_PERIOD;
 /// How often memory is checked while publishers are slowed for a page-out.
 const THROTTLE_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// A check for paging can visit every queue. Between ticks, checks are therefore a millisecond apart

@@ -15,7 +15,7 @@
 //!
 //! Each queue counts its resident messages under its own lock ([`QueueMemory`]) and reports to the
 //! [`MemoryTree`] once per turn. A body that several queues share is counted in full by each of
-//! them, but only once in the tree. `engine::memory_monitor` checks the pools four times a second.
+//! them, but only once in the tree. `engine::memory_monitor` checks the pools five times a second.
 //! While one is almost full, publishers also check before each publish.
 // ActiveMQ: system usage, split between producers and consumers
 
@@ -150,7 +150,7 @@ pub(crate) struct VhostMemory {
 
 impl VhostMemory {
     /// Sets the tree's `near_limit` flag if a pool has become almost full. The monitor runs only
-    /// four times a second, and publishers can fill a pool faster.
+    /// five times a second, and publishers can fill a pool faster.
     fn check_near_limit(&self) {
         let almost_full = |pool: &MemoryPool| pool.is_almost_full();
         if almost_full(&self.pool) || self.pools.iter().any(almost_full) {
