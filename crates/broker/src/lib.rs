@@ -70,7 +70,7 @@ pub use client::outbox::{
 pub use client::outbox_spill::{OutboxSpill, SpilledBlock};
 pub use client::signals::Signal;
 pub use cluster::{
-    FatalError, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork,
+    FatalError, LinkSecurity, LinkStream, Secret as ClusterSecret, Securing, TcpNetwork, TickGrid,
 };
 pub use engine::apply_pool::ParallelApply;
 pub use engine::backup_source::BackupStepError;

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use amqp_server::{AmqpServer, ListenerTls, LiveOptions};
 use auth::FirstUser;
-use broker::{Broker, OpenError, ParallelApply, Startup};
+use broker::{Broker, OpenError, ParallelApply, Startup, TickGrid};
 use management::{AuditFile, HttpServer, Management, ReloadHandle};
 use settings::{LoadedSettings, Settings, Sources};
 use tls::TlsAcceptor;
@@ -448,8 +448,9 @@ fn bind_additional(
 }
 
 /// The interval at which files are polled. Two consecutive polls must agree, so a change takes
-/// effect well within a second. A poll costs a few system calls.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// effect well within a second. A poll costs a few system calls, and shares its timer's wake-up
+/// with the broker's tasks.
+const POLL_INTERVAL: Duration = TickGrid::IDLE_PERIOD;
 
 /// Handles reloads until the node must stop. Returns the failure that caused the stop, or `None`
 /// for a signal.
