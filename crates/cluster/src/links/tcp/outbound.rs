@@ -23,6 +23,9 @@ const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
 /// After a pause of this length, the writer lets the other runnable tasks queue their frames first.
 /// Tokio would run it after each of them, which takes one write for each group's heartbeat.
 const GATHER_AFTER_IDLE: Duration = Duration::from_millis(10);
+/// For how long after the pause it does so. The replies to the other node's heartbeats can closely
+/// follow a frame of this node's own tick.
+const GATHER_FOR: Duration = Duration::from_millis(10);
 
 pub(super) async fn maintain_link(
     links: Weak<Links>,
@@ -122,6 +125,7 @@ async fn write_link(
     };
     let writing = async {
         let mut out = Chunks::with_capacity(COPY_BUFFER_BYTES);
+        let mut gather_until = Instant::now();
         loop {
             let arrived = peer.frame_queued.notified();
             let round_bytes = peer.take(&mut out);
@@ -129,7 +133,11 @@ async fn write_link(
                 let idle_since = Instant::now();
                 let arrived = time::timeout_at(idle_since + HEARTBEAT_EVERY, arrived);
                 if arrived.await.is_ok() && !peer.is_closed() {
-                    if idle_since.elapsed() >= GATHER_AFTER_IDLE {
+                    let now = Instant::now();
+                    if now >= idle_since + GATHER_AFTER_IDLE {
+                        gather_until = now + GATHER_FOR;
+                    }
+                    if now < gather_until {
                         tokio::task::yield_now().await;
                     }
                     continue;
