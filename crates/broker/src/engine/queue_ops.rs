@@ -227,3 +227,51 @@ impl Engine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use broker_core::queue::RemovalReason;
+
+    use super::*;
+    use crate::engine::route::Route;
+    use crate::engine::testing;
+    use crate::engine::transient::TransientBatch;
+    use crate::format::batch::{EntryMeta, NewMessage};
+    use crate::queue::removal::logged_removal::Selection;
+
+    #[test]
+    fn a_logged_purge_counts_for_the_node_before_it_is_applied_and_not_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = testing::engine(dir.path());
+        let context = &engine.context;
+        let queue = engine.add_declared_queue(engine.new_queue(&testing::transient_queue()));
+        let route = Arc::new(Route::of(std::iter::once(queue.clone())));
+        let (meta, message) = (EntryMeta::default(), NewMessage::EMPTY);
+        let mut turn = TransientBatch::default();
+        route.admit_internal(&engine, &message);
+        route.send(&engine, &meta, &message, &mut turn, || Completion::Ignored);
+        turn.flush(&engine);
+        let of_node = || context.stats.removals.totals().get(RemovalReason::Purged);
+        let of_queue = || {
+            let balance = queue.with_state(|state| state.balance()).unwrap();
+            let purged = balance.removed.get(RemovalReason::Purged);
+            (balance.entered, balance.present, purged)
+        };
+
+        let all = Selection::Purge {
+            from: EntryId(0),
+            bound: None,
+            count_max: 10,
+        };
+        let begun = engine.with_queue(&queue, |deferred| {
+            queue.begin_removal(context, 1, all, deferred)
+        });
+        let (request, entries) = begun.unwrap();
+        assert_eq!((of_node(), of_queue()), (1, (1, 1, 0)));
+
+        queue
+            .apply_removal(context, request, entries, true)
+            .unwrap();
+        assert_eq!((of_node(), of_queue()), (1, (1, 0, 1)));
+    }
+}

@@ -76,6 +76,14 @@ impl QueueState {
         }
     }
 
+    /// Adds messages that a committed command has removed to the balance. The node's totals have had
+    /// them since [`Queue::begin_removal`].
+    fn count_committed_removals(&mut self, reason: RemovalReason, messages: u64) {
+        self.machine.count_as_removed(messages);
+        let counts = &mut self.removals.get_or_insert_default().counts;
+        counts.add(reason, messages);
+    }
+
     /// Counts a dead letter that leaves before its outcome is known. [`Queue::count_arrival`] must
     /// follow.
     pub(super) fn count_in_transit(&mut self) {
@@ -96,19 +104,6 @@ impl Queue {
         context.observe(self.id, || QueueEvent::Removed(id, reason));
         let counts = &mut state.removals.get_or_insert_default().counts;
         self.count_exit(context, counts, reason, 1);
-    }
-
-    /// Counts messages that a committed command has removed.
-    pub(super) fn count_committed_removals(
-        &self,
-        context: &QueueContext,
-        state: &mut QueueState,
-        reason: RemovalReason,
-        messages: u64,
-    ) {
-        state.machine.count_as_removed(messages);
-        let counts = &mut state.removals.get_or_insert_default().counts;
-        self.count_exit(context, counts, reason, messages);
     }
 
     /// Counts the outcome of a dead letter that was in transit.

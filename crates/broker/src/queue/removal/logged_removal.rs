@@ -3,6 +3,10 @@
 //! The leader chooses the messages, and logs their ids in a command that is valid only in its term. Until
 //! that entry has an outcome, the queue delivers and drops nothing. So if the command takes effect, no
 //! leader has given one of its messages to a consumer since the choice.
+//!
+//! The node's totals count the messages at the choice, as for any other removal. The leader may be killed
+//! or get a snapshot before it applies the entry, and no other member can tell whether it has. The queue's
+//! balance and history get them only when they leave, so a void command does not change those.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -179,6 +183,7 @@ impl Queue {
         for entry in &entries {
             context.observe(self.id, || QueueEvent::Removed(*entry, reason_of(request)));
         }
+        self.count_outside_balance(context, reason_of(request), entries.len() as u64);
         context.removal_results.record_own(id);
         state.awaits_removal = true;
         state.machine.set_suspended(true);
@@ -192,7 +197,7 @@ impl Queue {
     }
 
     /// Applies a committed removal, on any member. `is_own` says that this node has logged it, and so
-    /// counts it.
+    /// adds it to the queue's balance and history.
     pub(crate) fn apply_removal(
         &self,
         context: &QueueContext,
@@ -224,7 +229,7 @@ impl Queue {
                 if !are_listed {
                     self.add_count_to_history(context, reason_of(request), removed);
                 }
-                self.count_committed_removals(context, state, reason_of(request), removed);
+                state.count_committed_removals(reason_of(request), removed);
                 self.report_size(context, clock::now(), state);
             }
             Ok(())
