@@ -436,10 +436,12 @@ pub(crate) fn management_options(
 
 /// Returns the configuration problems that `sluicectl doctor` shows.
 pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<ConfigurationFinding> {
-    let findings = loaded.findings().into_iter();
-    findings
+    let lines = loaded.rabbitmq_conf.iter();
+    lines
         // These are a problem, which `doctor` shows too.
-        .filter(|finding| !finding.text.contains(CHART_VALUE_PREFIX))
+        .filter(|line| !line.name.starts_with(CHART_VALUE_PREFIX))
+        .filter_map(settings::ConfLine::finding)
+        .chain(loaded.other_findings.iter().cloned())
         .map(|settings::Finding { is_error, text }| ConfigurationFinding { is_error, text })
         .collect()
 }
