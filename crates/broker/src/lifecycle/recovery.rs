@@ -118,9 +118,8 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         .begin(context.storage.segments().segment_count());
     let mut stores = RecoveredStores::read(context.storage.checkpoints())?;
     let on_disk = recovery.stores();
-    let mut records: Vec<Arc<QueueRecord>> = engine.metadata.read().queues().cloned().collect();
-    // Passes over all queues go by id, and are faster if the queues lie in memory in that order.
-    records.sort_by_cached_key(|record| record.id);
+    // These are ordered by id. Passes over all queues are faster if they lie in memory that way.
+    let records: Vec<Arc<QueueRecord>> = engine.metadata.read().queues().cloned().collect();
     let delaying: Vec<Arc<ExchangeRecord>> = delayed::exchanges(&engine.metadata.read());
     for record in records {
         check_group_exists(node, &record)?;
