@@ -232,28 +232,31 @@ impl<C: ContentHandle> MessageTable<C> {
         }
     }
 
-    /// Raises a message's acquired count to 1. Messages are usually marked in order, so the last
-    /// one of a chunk triggers an attempt to pack the chunk.
-    pub(super) fn mark_acquired(&mut self, place: TablePosition) {
-        if let Some(message) = self.get_mut(place) {
-            message.acquired_count = message.acquired_count.max(1);
-        }
-        if u64::from(place.slot()) + 1 == CHUNK_LEN
-            && let Some(chunk) = self.chunk_index(place.chunk())
-        {
-            self.chunks[chunk].try_pack();
+    /// Tries to pack a chunk again after a change to its last message. A pass that changes many
+    /// messages usually goes in order, so it has then finished with the chunk.
+    #[inline(always)]
+    fn pack_if_last(&mut self, changed: CellIndex) {
+        if changed.cell as u64 + 1 == CHUNK_LEN {
+            self.chunks[changed.chunk].try_pack();
         }
     }
 
-    /// Replaces a message's handle and returns the old one. Handles are usually replaced in message
-    /// order, so the last message of a chunk triggers an attempt to pack the chunk.
+    /// Raises a message's acquired count to 1.
+    pub(super) fn mark_acquired(&mut self, place: TablePosition) {
+        if let Some(cell_index) = self.locate(place)
+            && let Some((_, message)) = self.at_mut(cell_index)
+        {
+            message.acquired_count = message.acquired_count.max(1);
+            self.pack_if_last(cell_index);
+        }
+    }
+
+    /// Replaces a message's handle and returns the old one.
     pub(super) fn replace_content(&mut self, cell_index: CellIndex, content: C) -> Option<C> {
         let chunk = self.chunks.get_mut(cell_index.chunk)?;
         let was_packed = chunk.is_packed();
         let before = std::mem::replace(&mut chunk.at_mut(cell_index.cell)?.1.content, content);
-        if cell_index.cell as u64 + 1 == CHUNK_LEN {
-            chunk.try_pack();
-        }
+        self.pack_if_last(cell_index);
         // The replacements in the previous chunk may have left out its last message.
         if was_packed && let Some(previous) = cell_index.chunk.checked_sub(1) {
             self.chunks[previous].try_pack();
