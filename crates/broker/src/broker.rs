@@ -178,9 +178,9 @@ impl Broker {
         let mut incidents = Vec::new();
         for _ in 0..RECOVERIES_MAX {
             // A recovery that gives up returns its cause, and is not repeated.
-            let known = cause.to_string();
+            let known = cause.damage_key();
             match Self::recover_and_open(options.clone(), cause, startup, &mut incidents).await {
-                Err(next) if next.is_lost_data() && next.to_string() != known => cause = next,
+                Err(next) if next.is_lost_data() && next.damage_key() != known => cause = next,
                 opened => return opened,
             }
         }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use cluster::FatalError;
-use storage::StorageError;
+use storage::{Loss, StorageError};
 
 /// Returns the reason why a node stops that runs fewer groups than its cluster uses.
 pub(crate) fn too_few_groups(configured: u32, needed: u32) -> FatalError {
@@ -112,6 +112,17 @@ pub enum OpenError {
     Storage(#[from] StorageError),
 }
 
+/// The kind and the details of an error about data files. Unlike the error, it can be compared.
+#[derive(PartialEq, Eq)]
+pub(crate) enum DamageKey {
+    OldMetadata(u64),
+    DescribedLosses(Vec<String>),
+    Losses(Vec<Loss>),
+    Missing(PathBuf),
+    Corrupt(PathBuf, u64),
+    Io(PathBuf, std::io::ErrorKind),
+}
+
 impl OpenError {
     /// Returns whether data files are lost or damaged.
     pub(crate) fn is_lost_data(&self) -> bool {
@@ -119,6 +130,24 @@ impl OpenError {
             Self::Storage(error) => error.is_lost_data() || error.is_not_found(),
             other => matches!(other, Self::Lost { .. } | Self::OldMetadata { .. }),
         }
+    }
+
+    /// Returns a key that is equal for two errors about the same damage. Every error that passes
+    /// `is_lost_data` has one.
+    pub(crate) fn damage_key(&self) -> Option<DamageKey> {
+        Some(match self {
+            Self::OldMetadata { queue } => DamageKey::OldMetadata(*queue),
+            Self::Lost { files } => DamageKey::DescribedLosses(files.clone()),
+            Self::Storage(StorageError::Lost(losses)) => DamageKey::Losses(losses.clone()),
+            Self::Storage(StorageError::Missing { path }) => DamageKey::Missing(path.clone()),
+            Self::Storage(StorageError::Corrupt { path, offset, .. }) => {
+                DamageKey::Corrupt(path.clone(), *offset)
+            }
+            Self::Storage(StorageError::Io { path, source, .. }) => {
+                DamageKey::Io(path.clone(), source.kind())
+            }
+            _ => return None,
+        })
     }
 
     pub(crate) fn metadata(error: serde_json::Error) -> Self {
