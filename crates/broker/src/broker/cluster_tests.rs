@@ -16,6 +16,7 @@ use super::Broker;
 use crate::engine::testing::publish;
 use crate::options::BrokerOptions;
 use crate::queue::Queue;
+use crate::queue::removal::logged_removal::Selection;
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::protocol::{Call, CallResponse};
 use crate::replication::{ClusterMember, ClusterOptions};
@@ -226,6 +227,16 @@ async fn assert_dead_letters_wait_for_a_lease(strategy: &str) {
     publish(engine, "q", &[0]);
     until("a later message arrives", || arrived().contains(&0)).await;
     assert_eq!(arrived(), [0]);
+    let all = Selection::Purge {
+        from: EntryId(0),
+        bound: None,
+        count_max: 10,
+    };
+    let begun = engine.with_queue(&source, |deferred| {
+        source.begin_removal(context, 1, all, deferred)
+    });
+    assert!(begun.unwrap().1.is_empty(), "a purge would remove them");
+    engine.with_queue(&source, |deferred| source.end_removal(context, deferred));
 
     replication.lease.set_withheld(&replication, false);
     until("the dead letters are confirmed", || pending() == Some(0)).await;
