@@ -193,12 +193,15 @@ impl Node {
             let is_sent = self
                 .engine
                 .settle(queue, channel, entries, how, &mut deferred);
-            if let Some(replication) = replication {
+            let is_barrier_due = replication.is_some_and(|replication| {
                 replication
                     .failover
-                    .mark_settlement_sent(sending.filter(|_| is_sent));
-            }
+                    .mark_settlement_sent(sending.filter(|_| is_sent))
+            });
             self.engine.run_deferred(queue, deferred);
+            if is_barrier_due && let Some(replication) = replication {
+                replication.failover.tick_settlements(replication);
+            }
         });
     }
 

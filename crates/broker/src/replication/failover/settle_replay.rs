@@ -48,6 +48,9 @@ const BARRIER_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// buffered. The leader commits the settlements without a barrier too.
 const BARRIER_EVERY: Duration = Duration::from_secs(1);
 const MANY_SETTLEMENTS: usize = 1_024;
+/// A barrier is requested up to this much early if it can directly follow a settlement, because the
+/// two then share a log entry.
+const BARRIER_EARLY_MAX: Duration = Duration::from_millis(250);
 
 /// How long a closing channel waits for its settlements to be committed. After that, their group is
 /// assumed to lack a majority or disk space.
@@ -79,6 +82,8 @@ struct GroupSettlements {
     barrier: Option<PendingBarrier>,
     /// See [`BARRIER_EVERY`].
     next_barrier_at: Option<Instant>,
+    /// Whether the next settlement makes a barrier due. See [`BARRIER_EARLY_MAX`].
+    is_barrier_near: bool,
 }
 
 /// The settlements that one channel made in one turn, for one queue and of one kind.
@@ -188,15 +193,21 @@ impl SettlementBuffer {
         }
     }
 
-    /// Marks a run as sent, unless a link has changed since the ticket was made.
-    fn mark_sent(&self, ticket: &SettlementTicket) {
+    /// Marks a run as sent, unless a link has changed since the ticket was made. Returns whether
+    /// that has made a barrier due.
+    fn mark_sent(&self, ticket: &SettlementTicket) -> bool {
         if let Some(mut own) = self.groups.get_mut(&ticket.group)
             && self.link_changes.load(Ordering::Acquire) == ticket.link_changes
             && let Some(at) = ticket.seq.checked_sub(own.first_seq)
             && let Some(run) = own.runs.get_mut(at as usize)
         {
             run.sent_to = ticket.leader;
+            if std::mem::take(&mut own.is_barrier_near) {
+                own.next_barrier_at = None;
+                return true;
+            }
         }
+        false
     }
 
     /// Marks the runs that were sent to `node` as unsent, because its link has broken or come up.
@@ -241,8 +252,10 @@ impl SettlementBuffer {
             // Unsent runs are replayed only after the barrier.
             let may_wait = sent_count == own.runs.len() && own.entry_count < MANY_SETTLEMENTS;
             if may_wait && own.next_barrier_at > Some(now) {
+                own.is_barrier_near = own.next_barrier_at <= Some(now + BARRIER_EARLY_MAX);
                 continue;
             }
+            own.is_barrier_near = false;
             own.next_barrier_at = Some(now + BARRIER_EVERY);
             let barrier_id = self.barrier_ids.next_id();
             own.barrier = Some(PendingBarrier {
@@ -381,11 +394,10 @@ impl Failover {
         }
     }
 
-    /// Records that a buffered settlement has been passed to the queue's leader.
-    pub(crate) fn mark_settlement_sent(&self, sending: Option<SettlementTicket>) {
-        if let Some(sending) = sending {
-            self.settlement_buffer.mark_sent(&sending);
-        }
+    /// Records that a buffered settlement has been passed to the queue's leader. Returns whether a
+    /// barrier should follow it. A caller that holds no lock then calls [`Self::tick_settlements`].
+    pub(crate) fn mark_settlement_sent(&self, sending: Option<SettlementTicket>) -> bool {
+        sending.is_some_and(|sending| self.settlement_buffer.mark_sent(&sending))
     }
 
     /// Buffers an ack for no-ack deliveries, which are settled when they are sent to a client or to
@@ -434,7 +446,7 @@ impl Failover {
 
     /// Requests barriers from the leaders, and replays the settlements that they have not received.
     /// Called on each tick.
-    pub(in crate::replication) fn tick_settlements(&self, replication: &Replication) {
+    pub(crate) fn tick_settlements(&self, replication: &Replication) {
         let Some(_alone) = self.settlement_buffer.send_lock.try_lock() else {
             return;
         };
@@ -660,6 +672,24 @@ mod tests {
         send(&ENTRIES);
         keep(&settled, &ENTRIES);
         assert!(commits_barrier(later), "a replay waits");
+    }
+
+    #[test]
+    fn a_barrier_that_is_almost_due_follows_the_next_settlement() {
+        let (settled, start) = (SettlementBuffer::default(), Instant::now());
+        let send =
+            || settled.mark_sent(&settled.ticket(GROUP, keep(&settled, &ENTRIES), Some(LEADER)));
+        assert!(!send());
+        settled.on_barrier_committed(GROUP, barrier_id(&settled));
+        assert!(!send());
+        assert_eq!(settled.next_actions(start, leader), []);
+        assert!(!send());
+        let due_at = settled.groups.get(&GROUP).unwrap().next_barrier_at.unwrap();
+        assert_eq!(settled.next_actions(due_at - BARRIER_EARLY_MAX, leader), []);
+        assert!(send());
+        settled.on_barrier_committed(GROUP, barrier_id(&settled));
+        assert_eq!(sent_count(&settled, NEXT), 0);
+        assert!(!send());
     }
 
     #[test]
