@@ -44,6 +44,8 @@ pub(super) struct Watermark {
     newest_index: u64,
     /// Whether the messages that earlier leaders may have delivered are marked as redelivered.
     has_taken_over: bool,
+    /// Whether the last watermark was left in the group's buffer, for the next entry or tick.
+    is_buffered: bool,
 }
 
 impl Watermark {
@@ -61,6 +63,17 @@ impl Watermark {
             .last();
         self.staged_watermark = index_of(ahead.map_or(entry, |last| last.id)) + WATERMARK_AHEAD;
         self.staged_watermark
+    }
+
+    /// Returns whether a buffered watermark must be flushed, because `entry` is beyond the committed
+    /// one. It returns true only once.
+    #[inline]
+    fn take_overdue(&mut self, entry: EntryId) -> bool {
+        let is_overdue = self.is_buffered && index_of(entry) > self.committed_watermark;
+        if is_overdue {
+            self.is_buffered = false;
+        }
+        is_overdue
     }
 
     /// Handles a committed watermark. `last_index` is that of the newest message that the state
@@ -245,19 +258,31 @@ impl Queue {
         entry: EntryId,
     ) {
         let watermark = state.delivery_log.watermark_or_default();
-        let (Some(group), true) = (self.driver.group(), watermark.is_due(entry)) else {
+        let Some(group) = self.driver.group() else {
             return;
         };
+        if !watermark.is_due(entry) {
+            if watermark.take_overdue(entry) {
+                context.groups.flush_group(group);
+            }
+            return;
+        }
         if !context.leads(self.driver) {
             // A watermark staged now would count as staged under this node's next leadership.
             return;
         }
         let up_to_index = watermark.stage(entry, &state.machine);
+        // While all messages are covered, no delivery waits, so it can share the entry of an ack.
+        let newest = state.machine.last_id().map_or(0, index_of);
+        let may_wait = newest.max(index_of(entry)) < watermark.committed_watermark;
+        watermark.is_buffered = may_wait;
         state.checkpoint.raise_watermark(up_to_index);
         context
             .groups
             .log_delivery_watermark(group, self.id, up_to_index);
-        context.groups.flush_group(group);
+        if !may_wait {
+            context.groups.flush_group(group);
+        }
     }
 
     /// Stages a watermark for the head of the queue if one is due, before a client takes messages.
@@ -301,6 +326,16 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_buffered_watermark_is_flushed_once_when_deliveries_pass_the_committed_one() {
+        let mut watermark = Watermark::default();
+        watermark.on_committed(100, 5);
+        watermark.is_buffered = true;
+        assert!(!watermark.take_overdue(EntryId(first_id_after(99))));
+        assert!(watermark.take_overdue(EntryId(first_id_after(100))));
+        assert!(!watermark.take_overdue(EntryId(first_id_after(101))));
+    }
 
     #[test]
     fn only_the_first_message_after_a_watermark_extends_its_reach() {
