@@ -239,6 +239,36 @@ impl CommitShards {
         result.is_ok()
     }
 
+    /// As `flushed`, but nothing is applied inline.
+    pub(crate) fn queue_flushed(&self, done: &mut Vec<Flushed<Tag>>) {
+        self.distribute(done, Shard::push);
+    }
+
+    /// Sorts the records by shard, and calls `submit` for each shard that has any.
+    fn distribute(
+        &self,
+        done: &mut Vec<Flushed<Tag>>,
+        submit: impl Fn(&Shard, &mut Vec<CommitWork>),
+    ) {
+        let mut sorted = self.sorted.lock();
+        for Flushed {
+            tag: Tag { target, shard },
+            index,
+            at,
+            ..
+        } in done.drain(..)
+        {
+            if let Some(work) = sorted.get_mut(shard) {
+                work.push(CommitWork::Committed { target, index, at });
+            }
+        }
+        for (shard, work) in self.shards.iter().zip(sorted.iter_mut()) {
+            if !work.is_empty() {
+                submit(shard, work);
+            }
+        }
+    }
+
     /// Does the work inline if it is small and the shard is idle. Otherwise queues it for the
     /// shard.
     fn dispatch(&self, shard: &Shard, work: &mut Vec<CommitWork>) {
@@ -331,23 +361,7 @@ impl Shard {
 
 impl FlushSink<Tag> for CommitShards {
     fn flushed(&self, done: &mut Vec<Flushed<Tag>>) {
-        let mut sorted = self.sorted.lock();
-        for Flushed {
-            tag: Tag { target, shard },
-            index,
-            at,
-            ..
-        } in done.drain(..)
-        {
-            if let Some(work) = sorted.get_mut(shard) {
-                work.push(CommitWork::Committed { target, index, at });
-            }
-        }
-        for (shard, work) in self.shards.iter().zip(sorted.iter_mut()) {
-            if !work.is_empty() {
-                self.dispatch(shard, work);
-            }
-        }
+        self.distribute(done, |shard, work| self.dispatch(shard, work));
     }
 
     fn poisoned(&self, why: &Poisoned) {

@@ -7,6 +7,9 @@
 //! The delay ends when about as many contexts have been staged as the sync returned. Proposers that
 //! do not wait for results need a whole sync's time for that. Their delays time out, and are then
 //! tried only rarely.
+//!
+//! Without a delay the sets alternate. The commit threads then answer one set while the journal
+//! thread writes the other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +30,11 @@ const SYNC_BYTES_MAX: u64 = 256 << 10;
 const TIMEOUT_PENALTY: u32 = 3;
 /// At this penalty, one delay in 256 is tried.
 const PENALTY_MAX: u32 = 8 * TIMEOUT_PENALTY;
+/// Answering this many proposers takes longer than waking a commit thread.
+const MANY_CONTEXTS: usize = 8;
 
-type Propose = Box<dyn Fn() + Send>;
+/// Proposes a group's staged commands, and returns its entries in flight.
+type Propose = Box<dyn Fn() -> usize + Send>;
 
 /// The sink of a standalone node's journal, which passes records on to the [`CommitShards`]. It does
 /// not suit a cluster, where a sync alone answers no proposer, and votes must not wait.
@@ -56,10 +62,16 @@ impl CommitDelay {
         staging.count_contexts(Arc::clone(&self.awaited));
         let staging = Arc::downgrade(staging);
         self.stagings.lock().push(Box::new(move || {
-            if let Some(staging) = staging.upgrade() {
+            staging.upgrade().map_or(0, |staging| {
                 staging.propose_early();
-            }
+                staging.group().in_flight()
+            })
         }));
+    }
+
+    /// Lets all staged commands join the next write. Returns the entries in flight of all groups.
+    fn propose_staged(&self) -> usize {
+        self.stagings.lock().iter().map(|propose| propose()).sum()
     }
 }
 
@@ -70,20 +82,23 @@ impl FlushSink<Tag> for CommitDelay {
 
     fn flushed(&self, done: &mut Vec<Flushed<Tag>>) {
         let count = |entry: &Flushed<Tag>| entry.tag.target.context_count(entry.index);
-        let delay = self
-            .policy
-            .lock()
-            .next_delay(|| done.iter().map(count).sum());
+        let answered = || done.iter().map(count).sum::<usize>();
+        let mut policy = self.policy.lock();
+        let is_slow = policy.timeout.is_some();
+        let delay = policy.next_delay(answered);
+        drop(policy);
         let Some(Delay { contexts, timeout }) = delay else {
+            // The entries of `done` are still in flight. Any others wait for the next write.
+            if is_slow && answered() >= MANY_CONTEXTS && self.propose_staged() > done.len() {
+                return self.commits.queue_flushed(done);
+            }
             return self.commits.flushed(done);
         };
         self.awaited.start(contexts);
         self.commits.flushed(done);
         let is_in_time = self.awaited.wait(timeout);
         self.policy.lock().record_outcome(is_in_time);
-        for propose in self.stagings.lock().iter() {
-            propose();
-        }
+        self.propose_staged();
     }
 
     fn poisoned(&self, why: &Poisoned) {
@@ -140,7 +155,78 @@ impl DelayPolicy {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use storage::{LogStreamId, Position};
+
     use super::*;
+    use crate::commit::CommitTarget;
+    use crate::machine::Abandoned;
+
+    #[derive(Default)]
+    struct Target {
+        contexts: usize,
+        is_offered_inline: AtomicBool,
+        is_applied: AtomicBool,
+    }
+
+    impl CommitTarget for Target {
+        fn committed(&self, _index: u64, _at: Option<Position>) {
+            self.is_applied.store(true, Ordering::Relaxed);
+        }
+
+        fn context_count(&self, _index: u64) -> usize {
+            self.contexts
+        }
+
+        fn stop(&self, _why: &Arc<str>) {}
+
+        fn abandon(&self, _why: Abandoned) {}
+
+        fn has_applied(&self, _stream: LogStreamId, _index: u64) -> bool {
+            self.is_applied.load(Ordering::Relaxed)
+        }
+
+        fn can_apply_inline(&self) -> bool {
+            self.is_offered_inline.store(true, Ordering::Relaxed);
+            true
+        }
+    }
+
+    #[test]
+    fn commit_threads_answer_many_proposers_if_a_slow_disk_has_more_to_write() {
+        let is_inline = |micros: u64, contexts: usize, in_flight: usize| {
+            let commits = CommitShards::start(1, |work| work(), |_| {}).unwrap();
+            let delay = CommitDelay::new(Arc::clone(&commits));
+            delay.stagings.lock().push(Box::new(move || in_flight));
+            delay.policy.lock().record_outcome(false);
+            for _ in 0..2 {
+                delay.synced(1024, Duration::from_micros(micros));
+            }
+            let target = Arc::new(Target {
+                contexts,
+                ..Target::default()
+            });
+            let tag = Tag {
+                target: target.clone(),
+                shard: 0,
+            };
+            let stream = LogStreamId(1);
+            delay.flushed(&mut vec![Flushed {
+                tag,
+                stream,
+                index: 1,
+                at: None,
+            }]);
+            commits.shutdown();
+            assert!(target.has_applied(stream, 1));
+            target.is_offered_inline.load(Ordering::Relaxed)
+        };
+        assert!(!is_inline(2_000, 16, 2));
+        assert!(is_inline(200, 16, 2), "a fast disk");
+        assert!(is_inline(2_000, 1, 2), "one proposer");
+        assert!(is_inline(2_000, 16, 1), "nothing to write");
+    }
 
     fn sync(policy: &mut DelayPolicy, micros: u64, answered: usize) -> Option<Delay> {
         policy.record_sync(1024 * answered as u64, Duration::from_micros(micros));
