@@ -12,7 +12,7 @@
 //! thread writes the other.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use storage::{FlushSink, Flushed, Poisoned};
@@ -94,9 +94,12 @@ impl FlushSink<Tag> for CommitDelay {
             }
             return self.commits.flushed(done);
         };
+        let began = Instant::now();
         self.awaited.start(contexts);
         self.commits.flushed(done);
-        let is_in_time = self.awaited.wait(timeout);
+        // The disk is also idle while entries are applied inline.
+        let left = timeout.saturating_sub(began.elapsed());
+        let is_in_time = self.awaited.wait(left) && !left.is_zero();
         self.policy.lock().record_outcome(is_in_time);
         self.propose_staged();
     }
