@@ -510,7 +510,8 @@ impl Bootstrap {
 
     async fn may_elect(&self, last: Option<LogId>) -> bool {
         if self.may_vote() {
-            return !self.crash_start.is_active() || self.may_vote_after_crash(last).await;
+            let own = self.replica.log.last_log_id();
+            return !self.crash_start.applies(own) || self.may_vote_after_crash(last).await;
         }
         if !self.is_behind() {
             return false;
@@ -627,12 +628,9 @@ impl Bootstrap {
     }
 
     /// Notes the commit index of a leader whose request this member has accepted.
-    pub(super) fn on_accepted(&self, commit_index: Option<u64>) {
-        if self.crash_start.is_active()
-            && commit_index.is_some()
-            && self.replica.log.last_log_id().map(|last| last.index) >= commit_index
-        {
-            self.crash_start.end();
+    pub(super) fn on_accepted(&self, committed: Option<LogId>) {
+        if let Some(committed) = committed {
+            self.crash_start.on_commit(committed);
         }
     }
 
@@ -670,12 +668,12 @@ fn decode_blank_probe(probe: &[u8]) -> Option<u64> {
     })
 }
 
-/// Returns the leader's commit index if that entry is of its own term. Before a leader has
+/// Returns the leader's last committed entry if it is of its own term. Before a leader has
 /// committed such an entry, its commit index may be lower than that of its predecessors.
-pub(super) fn current_commit_index(request: &AppendEntriesRequest<TypeConfig>) -> Option<u64> {
+pub(super) fn current_commit(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
     let own_term = request.vote.leader_id.term;
     let committed = request.leader_commit?;
-    (committed.leader_id.term == own_term).then_some(committed.index)
+    (committed.leader_id.term == own_term).then_some(committed)
 }
 
 #[cfg(test)]
@@ -800,7 +798,8 @@ mod tests {
 
     #[test]
     fn commit_index_counts_only_if_it_is_of_the_leaders_term() {
-        assert_eq!(current_commit_index(&leader_heartbeat(5, 4)), None);
-        assert_eq!(current_commit_index(&leader_heartbeat(5, 5)), Some(7));
+        assert_eq!(current_commit(&leader_heartbeat(5, 4)), None);
+        let committed = current_commit(&leader_heartbeat(5, 5));
+        assert_eq!(committed.map(|id| id.index), Some(7));
     }
 }

@@ -7,6 +7,9 @@
 //! The member cannot tell the two cases apart, and the first is common. So the rule lasts for a limited
 //! time, unlike that for a member that is behind (`bootstrap`): a majority must be able to continue
 //! after a power failure that the other members have not survived.
+//!
+//! The rule ends when the log has an entry that a leader reported as its commit index after the start.
+//! It then has everything that was committed before the crash.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +28,8 @@ pub(super) struct CrashStart {
     is_active: AtomicBool,
     /// When a majority first replied, or another member first asked for a vote.
     since: OnceLock<Instant>,
+    /// The first commit that a leader has reported. In a busy group each request has a later one.
+    target: OnceLock<LogId>,
 }
 
 impl CrashStart {
@@ -32,6 +37,7 @@ impl CrashStart {
         Self {
             is_active: AtomicBool::new(has_crashed),
             since: OnceLock::new(),
+            target: OnceLock::new(),
         }
     }
 
@@ -43,6 +49,17 @@ impl CrashStart {
     /// a majority of those may never reply.
     pub(super) fn on_vote_request(&self, now: Instant) {
         self.since.get_or_init(|| now);
+    }
+
+    /// Notes a leader's last committed entry, which must be of its own term.
+    pub(super) fn on_commit(&self, committed: LogId) {
+        self.target.get_or_init(|| committed);
+    }
+
+    /// Returns whether the rule still applies to this member, whose log ends at `own`. Terms are compared
+    /// too, because a longer log of an earlier term lacks the target.
+    pub(super) fn applies(&self, own: Option<LogId>) -> bool {
+        self.is_active() && self.target.get().is_none_or(|target| own < Some(*target))
     }
 
     /// Call when this member has all committed entries.
@@ -101,6 +118,18 @@ mod tests {
         rule.on_vote_request(start);
         assert!(!rule.allows(log(9), &[], 2, start));
         assert!(rule.allows(log(9), &[], 2, start + SILENT_MEMBER_WAIT));
+    }
+
+    #[test]
+    fn the_rule_ends_at_the_first_reported_commit_although_the_leader_stays_ahead() {
+        let rule = CrashStart::new(true);
+        let entry = |index| LogId::new(leader_id(2, 1), index);
+        assert!(rule.applies(Some(entry(7))));
+        rule.on_commit(entry(9));
+        rule.on_commit(entry(20));
+        assert!(rule.applies(Some(entry(8))));
+        assert!(rule.applies(log(30)), "it ends in an earlier term");
+        assert!(!rule.applies(Some(entry(9))));
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         };
         let number = frame.number;
         self.replica.links.runtime().clone().spawn(async move {
-            let committed = bootstrap::current_commit_index(&request);
+            let committed = bootstrap::current_commit(&request);
             let Some(reply) = self.append(&raft, from, request, admission).await else {
                 return;
             };
@@ -61,7 +61,8 @@ impl<M: SnapshotMachine> GroupState<M> {
                 && self.bootstrap.is_behind()
                 && let Ok(_marking) = self.replica.marking_behind.try_lock()
             {
-                self.bootstrap.check_caught_up(committed).await;
+                let commit_index = committed.map(|id| id.index);
+                self.bootstrap.check_caught_up(commit_index).await;
             }
         });
     }
