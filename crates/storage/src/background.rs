@@ -21,6 +21,9 @@
 //! is repeated. Repeating is harmless. An item that is both in a segment and in the journal has the
 //! same id and bytes in both, and the index in a checkpoint tells the owner which records it
 //! already includes.
+//!
+//! These syncs cost the same for a file of any size. So while writes wait for the flush, consecutive
+//! small files go through the steps together, as one file would.
 
 mod replace;
 
@@ -53,6 +56,8 @@ const APPLIED_POLL: Duration = Duration::from_millis(5);
 const PENDING_DELETES_POLL: Duration = Duration::from_millis(20);
 /// The number of stores in a journal file from which their syncs cost more than their bytes.
 const MANY_STORES: usize = 256;
+/// The most bytes of journal files that are flushed together.
+const JOINT_FLUSH_BYTES_MAX: u64 = 16 << 20;
 /// Checkpoints are written and synced in sets of about this size.
 const CHECKPOINT_SET_BYTES: usize = 4 << 20;
 
@@ -182,20 +187,34 @@ impl Background {
         if !self.await_applied(file)? {
             return Ok(());
         }
-        let touched = self.owner.touched(file.id);
+        let mut touched = self.owner.touched(file.id);
         let path = self.pool.path(file.id);
         let copying = self.segments.copy_lock.lock();
         let adopted = adopt(file, &path, &touched, &self.segments, &*self.owner)?;
-        let copied = self.move_live_items(file.id, &touched)?;
+        let mut files = vec![file.id];
+        // After an adoption the next file can probably be adopted too, which saves copying it.
+        if adopted == 0 {
+            for later in self.files_to_flush_with(file)? {
+                touched.extend(self.owner.touched(later));
+                files.push(later);
+            }
+            touched.sort_unstable_by_key(|store| store.0);
+            touched.dedup();
+        }
+        let copied = self.move_live_items(&files, &touched)?;
         drop(copying);
         self.manifest.save_segments()?;
-        self.checkpoint(file.id, &touched)?;
-        self.manifest.forget_journal(file.id);
+        self.checkpoint(files.last().copied().unwrap_or(file.id), &touched)?;
+        for id in &files {
+            self.manifest.forget_journal(*id);
+        }
         self.manifest.save()?;
-        self.remove_if_damaged(file.id)?;
-        self.pool.release_oldest()?;
-        tracing::debug!(file = %file.id, stores = touched.len(), adopted, copied, "journal file flushed");
-        self.owner.released(file.id);
+        for id in &files {
+            self.remove_if_damaged(*id)?;
+            self.pool.release_oldest()?;
+            self.owner.released(*id);
+        }
+        tracing::debug!(file = %file.id, files = files.len(), stores = touched.len(), adopted, copied, "journal file flushed");
         if self.pool.restore_cap() {
             tracing::info!("journal is back within storage.journal_cap");
             self.owner.set_cap_exceeded(false);
@@ -203,15 +222,33 @@ impl Background {
         Ok(())
     }
 
-    /// Copies the live items that exist only in the file to segments. Returns their number.
+    /// Returns the applied files that follow the oldest one and share its flush.
+    fn files_to_flush_with(&self, oldest: &SealedFile) -> Result<Vec<FileId>> {
+        if !self.pool.is_limited_by_flushes() {
+            return Ok(Vec::new());
+        }
+        // No file is released until all are copied, so the copies must not fill the disk.
+        let free_bytes = self.disk.free_bytes(&self.dir).during("stat", &self.dir)?;
+        let bytes_max = JOINT_FLUSH_BYTES_MAX.min(free_bytes / 4);
+        let mut bytes = oldest.end;
+        let later = self.pool.sealed_after_oldest().into_iter();
+        let joint = later.take_while(|own| {
+            bytes += own.end;
+            bytes <= bytes_max && self.owner.applied(own.id, &own.last_indexes)
+        });
+        Ok(joint.map(|own| own.id).collect())
+    }
+
+    /// Copies the live items that exist only in these files to segments. Returns their number.
     ///
     /// With many stores, the cost is one write and sync for each. A store that needs them therefore
     /// takes its items from the later sealed files along, as a page-out would. So the further the
     /// flush falls behind, the cheaper it gets.
-    fn move_live_items(&self, file: FileId, stores: &[StoreId]) -> Result<usize> {
-        let mut files = vec![file];
+    fn move_live_items(&self, flushed: &[FileId], stores: &[StoreId]) -> Result<usize> {
+        let mut files = flushed.to_vec();
         if stores.len() >= MANY_STORES {
             let later = self.pool.sealed_after_oldest().into_iter();
+            let later = later.skip(flushed.len() - 1);
             let applied = later.take_while(|own| self.owner.applied(own.id, &own.last_indexes));
             files.extend(applied.map(|own| own.id));
         }
@@ -227,7 +264,7 @@ impl Background {
                     moving.copy(*store, &live)?;
                     from = live.last().and_then(|newest| newest.id.checked_add(1));
                 }
-                if moving.items == moved_before {
+                if moving.items == moved_before && flushed.last() == Some(file) {
                     break;
                 }
             }

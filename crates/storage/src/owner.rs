@@ -62,7 +62,8 @@ pub type RemovalCommitCheck = Box<dyn Fn() -> bool + Send>;
 /// `touched`, then for each store `live_items` (in one or two passes) and `relocated`, then for
 /// each store `write_own_items` and `checkpoint`, and finally `released`. After a restart, all but
 /// `released` may be called again for the same file. `live_items` may also be called earlier, to
-/// estimate the live data.
+/// estimate the live data. Consecutive files may be flushed together: each gets `applied` and
+/// `touched`, in order, and they share the checkpoints.
 ///
 /// A method may call the storage, but must not wait for another call to the storage.
 pub trait Owner: Send + Sync {

@@ -375,6 +375,12 @@ impl Pool {
         was_over_cap && is_within
     }
 
+    /// Returns whether the journal is starved or over its cap, although disk space is not low.
+    pub(crate) fn is_limited_by_flushes(&self) -> bool {
+        let files = self.files.lock();
+        (files.starved || files.cap_increments > 0) && !files.low_disk
+    }
+
     /// Returns whether the journal is starved or disk space is low.
     pub(crate) fn is_short_of_space(&self) -> bool {
         let files = self.files.lock();

@@ -168,6 +168,75 @@ impl Owner for Forgetful {
     fn released(&self, _file: FileId) {}
 }
 
+/// An owner with one store and one live item for each file.
+#[derive(Default)]
+struct StorePerFile {
+    applied: AtomicU64,
+    calls: Mutex<Vec<(&'static str, u64)>>,
+}
+
+impl Owner for StorePerFile {
+    fn applied(&self, file: FileId, _: &[(LogStreamId, u64)]) -> bool {
+        file.0 <= self.applied.load(Ordering::Acquire)
+    }
+    fn touched(&self, file: FileId) -> Vec<StoreId> {
+        vec![StoreId(file.0)]
+    }
+    fn live_items(&self, store: StoreId, file: FileId, from: u64, out: &mut Vec<LiveItem>) {
+        if store.0 == file.0 && from == 0 {
+            out.push(LiveItem {
+                id: 1,
+                attributes: 0,
+                offset: None,
+                bytes: Bytes::from_static(b"item"),
+            });
+        }
+    }
+    fn relocated(&self, _: Tier, store: StoreId, _: &[(u64, Location)]) -> Vec<Location> {
+        self.calls.lock().push(("relocated", store.0));
+        Vec::new()
+    }
+    fn retain_live(&self, _: Tier, _: StoreId, _: &mut Vec<(u64, Location)>) {}
+    fn first_pageable_id(&self, _: StoreId, _: u64) -> u64 {
+        0
+    }
+    fn pageable(&self, _: Tier, _: StoreId, _: u64, _: &mut Vec<LiveItem>) {}
+    fn checkpoint(&self, store: StoreId, out: &mut Vec<u8>) -> Option<u64> {
+        self.calls.lock().push(("checkpoint", store.0));
+        out.extend_from_slice(b"state");
+        Some(store.0)
+    }
+    fn released(&self, file: FileId) {
+        self.calls.lock().push(("released", file.0));
+    }
+}
+
+#[test]
+fn a_journal_over_its_cap_flushes_its_applied_files_together() {
+    let options = Options {
+        journal_file_bytes: 8 << 10,
+        journal_bytes_max: 16 << 10,
+        ..Options::default()
+    };
+    let disk = Arc::new(SimulatedDisk::default());
+    let (storage, recovery) = Storage::open_on(disk, Path::new("/data"), options).unwrap();
+    let replayed = recovery.replay(|_| Ok::<_, StorageError>(())).unwrap();
+    let journal = storage.start::<u64>(replayed, Collected::new()).unwrap();
+    let owner = Arc::new(StorePerFile::default());
+    storage.attach(owner.clone()).unwrap();
+    journal.exceed_cap_once();
+    for index in 1..=5 {
+        let record = Bytes::from(vec![7; 5 << 10]);
+        journal.append(STREAM, index, record, index).unwrap();
+        wait_until("the record is durable", || journal.waiting_bytes() == 0);
+    }
+    owner.applied.store(3, Ordering::Release);
+    wait_until("the files are released", || owner.calls.lock().len() >= 9);
+    let steps = ["relocated", "checkpoint", "released"];
+    let expected = steps.map(|step| [1, 2, 3].map(|id: u64| (step, id)));
+    assert_eq!(*owner.calls.lock(), expected.concat());
+}
+
 /// An owner with one file's worth of items, all of which are settled while they are being moved.
 #[derive(Default)]
 struct Fickle {
