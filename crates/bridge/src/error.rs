@@ -17,6 +17,16 @@ pub struct LinkError {
     text: String,
     code: Option<u16>,
     kind: Kind,
+    detail: Option<RefusalDetail>,
+}
+
+/// What is known about a refusal besides its code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum RefusalDetail {
+    /// This broker has refused the argument with this key.
+    Argument(Box<str>),
+    /// The reply text of another broker. AMQP has no field for a refused argument.
+    ReplyText(Box<str>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +48,7 @@ impl LinkError {
             text: text.replace(char::is_control, " "),
             code: None,
             kind: Kind::Temporary,
+            detail: None,
         }
     }
 
@@ -47,6 +58,7 @@ impl LinkError {
         Self {
             code: self.code,
             kind: self.kind,
+            detail: self.detail,
             ..Self::new(format!("{step}: {}", self.text))
         }
     }
@@ -59,6 +71,15 @@ impl LinkError {
     /// Returns whether a queue or an exchange does not exist.
     pub fn is_not_found(&self) -> bool {
         self.code == Some(ReplyCode::NotFound.number())
+    }
+
+    /// Returns whether a broker has refused the argument `key`.
+    pub(crate) fn is_refused_argument(&self, key: &str) -> bool {
+        match &self.detail {
+            Some(RefusalDetail::Argument(refused)) => &**refused == key,
+            Some(RefusalDetail::ReplyText(text)) => text.contains(&format!("'{key}'")),
+            None => false,
+        }
     }
 
     /// Makes the link stay down until it is restarted.
@@ -95,8 +116,15 @@ impl From<Refusal> for LinkError {
     fn from(refusal: Refusal) -> Self {
         let code = refusal.code().number();
         let name = ReplyCode::from_number(code).map_or("", ReplyCode::name);
+        let detail = match &refusal {
+            Refusal::InvalidArgument { key, .. } | Refusal::UnsupportedArgument { key, .. } => {
+                Some(RefusalDetail::Argument(key.clone()))
+            }
+            _ => None,
+        };
         Self {
             code: Some(code),
+            detail,
             ..Self::new(format!("{code} {name} - {refusal}"))
         }
     }
@@ -108,6 +136,7 @@ impl From<ClientError> for LinkError {
             ClientError::ConnectionClosed { code, text }
             | ClientError::ChannelClosed { code, text, .. } => Self {
                 code: Some(code),
+                detail: Some(RefusalDetail::ReplyText(text.as_str().into())),
                 ..Self::new(format!("{code} {text}"))
             },
             ClientError::AddressNotAllowed { endpoint } => Self::new(format!(
@@ -116,5 +145,24 @@ impl From<ClientError> for LinkError {
             )),
             other => Self::new(other.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_argument_is_searched_only_in_the_reply_text() {
+        let text = "PRECONDITION_FAILED - invalid arg 'x-a' for queue 'q'";
+        let closed = ClientError::ChannelClosed {
+            channel: 1,
+            code: 406,
+            text: text.to_owned(),
+        };
+        let error = LinkError::from(closed).context("failed to use 'x-b'");
+        assert!(error.is_refused_argument("x-a"));
+        assert!(!error.is_refused_argument("x-b"));
+        assert!(!LinkError::new(text).is_refused_argument("x-a"));
     }
 }

@@ -96,8 +96,7 @@ impl<'a> Position<'a> {
     /// Forgets a stored position that the source has refused. Its queue is then no stream, and only
     /// had messages that came from one.
     pub(super) async fn on_refused_consumer(&self, error: &LinkError) -> Result<(), LinkError> {
-        let text = error.to_string();
-        if text.contains(&format!("'{STREAM_OFFSET}'")) {
+        if error.is_refused_argument(STREAM_OFFSET) {
             self.clear_parameter().await?;
         }
         Ok(())
