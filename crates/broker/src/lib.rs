@@ -94,4 +94,6 @@ pub use session::channel::{
 pub use session::external::{ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
 pub use session::incoming_body::{IncomingBodies, RoutedBody};
 pub use stats::counters::MessageCounts;
-pub use storage::{Options as StorageOptions, StorageError, free_large_blocks_at_once};
+pub use storage::{
+    IoOperation, Options as StorageOptions, StorageError, free_large_blocks_at_once,
+};

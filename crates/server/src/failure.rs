@@ -366,7 +366,7 @@ mod tests {
 
     fn io(kind: io::ErrorKind) -> StorageError {
         StorageError::Io {
-            doing: "write",
+            doing: broker::IoOperation::Other("write"),
             path: "data/lock".into(),
             source: kind.into(),
         }

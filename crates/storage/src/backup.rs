@@ -199,7 +199,7 @@ impl BackupFile {
                 Err(ErrorKind::UnexpectedEof.into())
             }
         });
-        complete.during("read", Path::new(&self.name))
+        complete.during_read(Path::new(&self.name))
     }
 }
 
@@ -231,7 +231,7 @@ impl CaptureSource<'_> {
             });
             // A segment that could not be read back after a sync is not listed in full.
             if let Some(file @ LostFile::Segment(..)) = damaged.first() {
-                return Err(io::Error::other("it is damaged")).during("read", &name_of(*file));
+                return Err(io::Error::other("it is damaged")).during_read(&name_of(*file));
             }
             let checkpoints =
                 BackupFile::new(checkpoint::NAME, bytes, BackupContent::Checkpoints(file));
@@ -256,7 +256,7 @@ impl CaptureSource<'_> {
                 return Ok(end);
             }
             let mut header = [0; record::RECORD_HEADER_BYTES as usize];
-            read_full_at(file, &mut header, last_record).during("read", path)?;
+            read_full_at(file, &mut header, last_record).during_read(path)?;
             let header = record::decode_record_header(&header, id);
             let header = header.ok_or_else(|| StorageError::Corrupt {
                 path: self.dir.join(&name),
@@ -278,7 +278,7 @@ impl CaptureSource<'_> {
             files.push_back(self.linked(&name, as_listed, |file, path| {
                 let len = file.len().during("stat", path)?;
                 let is_closed =
-                    !is_newest || has_footer_at(file, len, listed.bytes).during("read", path)?;
+                    !is_newest || has_footer_at(file, len, listed.bytes).during_read(path)?;
                 Ok(if is_closed { len } else { listed.bytes })
             })?);
         }

@@ -341,7 +341,7 @@ pub(crate) fn read_whole(disk: &dyn Disk, path: &Path) -> Result<Bytes> {
     let file = disk.open(path).during("open", path)?;
     let len = file.len().during("stat", path)?;
     let mut bytes = vec![0; len as usize];
-    let read = read_full_at(&*file, &mut bytes, 0).during("read", path)?;
+    let read = read_full_at(&*file, &mut bytes, 0).during_read(path)?;
     bytes.truncate(read);
     Ok(bytes.into())
 }

@@ -541,7 +541,7 @@ fn read_blob(file: &dyn DiskFile, path: &Path, location: &BlobLocation) -> Resul
 /// Reads `len` bytes, or fewer at the end of the file.
 fn read_bytes(file: &dyn DiskFile, path: &Path, offset: u64, len: u64) -> Result<Bytes> {
     let mut bytes = vec![0_u8; len as usize];
-    let read = read_full_at(file, &mut bytes, offset).during("read", path)?;
+    let read = read_full_at(file, &mut bytes, offset).during_read(path)?;
     bytes.truncate(read);
     Ok(bytes.into())
 }

@@ -2,6 +2,7 @@
 //! here.
 
 use std::any::Any;
+use std::fmt;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
@@ -73,8 +74,8 @@ pub enum StorageError {
     /// System error: a system call failed.
     #[error("cannot {doing} {}: {source}", path.display())]
     Io {
-        /// The operation, as a verb: "write", "sync".
-        doing: &'static str,
+        /// The operation.
+        doing: IoOperation,
         /// The file or directory.
         path: PathBuf,
         /// The error of the system call.
@@ -114,7 +115,7 @@ impl StorageError {
     pub(crate) fn unreadable_file(&self) -> Option<&Path> {
         match self {
             Self::Io {
-                doing: "read",
+                doing: IoOperation::Read,
                 path,
                 source,
             } if is_media_error(source) => Some(path),
@@ -127,7 +128,7 @@ impl StorageError {
         match self {
             Self::Corrupt { path, .. }
             | Self::Io {
-                doing: "read",
+                doing: IoOperation::Read,
                 path,
                 ..
             } => Some(path),
@@ -140,6 +141,24 @@ impl StorageError {
     /// Returns whether the error is an I/O error for a missing file or directory.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+}
+
+/// The operation of a [`StorageError::Io`].
+#[derive(Debug, Clone, Copy)]
+pub enum IoOperation {
+    /// Reading a file. A failure counts as damage to that file.
+    Read,
+    /// Any other operation, as a verb for the message: "write", "sync".
+    Other(&'static str),
+}
+
+impl fmt::Display for IoOperation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match *self {
+            Self::Read => "read",
+            Self::Other(verb) => verb,
+        })
     }
 }
 
@@ -182,12 +201,22 @@ pub(crate) type Result<T> = std::result::Result<T, StorageError>;
 /// Adds the operation and the path to an I/O error.
 pub(crate) trait IoContext<T> {
     fn during(self, doing: &'static str, path: &Path) -> Result<T>;
+    fn during_read(self, path: &Path) -> Result<T>;
 }
 
 impl<T> IoContext<T> for io::Result<T> {
     fn during(self, doing: &'static str, path: &Path) -> Result<T> {
+        debug_assert_ne!(doing, "read", "only `during_read` reports damage");
         self.map_err(|source| StorageError::Io {
-            doing,
+            doing: IoOperation::Other(doing),
+            path: path.to_path_buf(),
+            source,
+        })
+    }
+
+    fn during_read(self, path: &Path) -> Result<T> {
+        self.map_err(|source| StorageError::Io {
+            doing: IoOperation::Read,
             path: path.to_path_buf(),
             source,
         })

@@ -61,7 +61,7 @@ mod segment;
 mod storage;
 mod verify;
 
-pub use error::{AppendError, Poisoned, StorageError, is_media_error};
+pub use error::{AppendError, IoOperation, Poisoned, StorageError, is_media_error};
 pub use location::{FileId, Location, LogStreamId, Position, StoreId, Tier};
 pub use loss::{Loss, LossKind, LostFile};
 pub use options::{Options, RECORD_BYTES_MAX};

@@ -108,7 +108,7 @@ pub(crate) fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredManifest>
             opened => opened.during("open", &path)?,
         };
         let mut bytes = vec![0; file.len().during("stat", &path)? as usize];
-        read_full_at(&*file, &mut bytes, 0).during("read", &path)?;
+        read_full_at(&*file, &mut bytes, 0).during_read(&path)?;
         match format::decode(&bytes) {
             Some(Decoded::Valid {
                 generation,
@@ -145,7 +145,7 @@ pub(crate) fn encode(listing: &Listing) -> Vec<u8> {
 pub(crate) fn fingerprint(file: &dyn DiskFile, path: &Path, bytes: u64) -> Result<u32> {
     let mut checksum = [0_u8; 4];
     if bytes >= FINGERPRINT_OFFSET + 4 {
-        read_full_at(file, &mut checksum, FINGERPRINT_OFFSET).during("read", path)?;
+        read_full_at(file, &mut checksum, FINGERPRINT_OFFSET).during_read(path)?;
     }
     Ok(u32::from_le_bytes(checksum))
 }

@@ -60,7 +60,7 @@ pub(crate) fn read_readable(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>> {
     for (number, block) in (0..).zip(bytes.chunks_mut(BLOCK_BYTES as usize)) {
         match read_full_at(&*file, block, number * BLOCK_BYTES) {
             Err(error) if is_media_error(&error) => block.fill(0),
-            read => read.map(drop).during("read", path)?,
+            read => read.map(drop).during_read(path)?,
         }
     }
     Ok(bytes)

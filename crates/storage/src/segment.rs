@@ -51,7 +51,7 @@ use self::used_sequences::UsedSequences;
 pub(crate) use self::verified::VerifiedSegment;
 use self::writer::SegmentWriter;
 use crate::disk::{Disk, DiskFile, read_full_at};
-use crate::error::{IoContext, Result, StorageError};
+use crate::error::{IoContext, IoOperation, Result, StorageError};
 use crate::location::{Location, StoreId, Tier};
 use crate::manifest::Manifest;
 use crate::notifier::Notifier;
@@ -313,7 +313,7 @@ impl SegmentStore {
         let mut bytes = vec![0; len];
         let read = read_full_at(&*file, &mut bytes, u64::from(first.offset)).map_err(|source| {
             StorageError::Io {
-                doing: "read",
+                doing: IoOperation::Read,
                 path: path(),
                 source,
             }

@@ -47,8 +47,7 @@ impl UncachedDisk {
         bytes_max: u64,
     ) -> Result<()> {
         let mut found = vec![0; expected.len() + 1];
-        let read =
-            read_full_at(&*self.open(path, bytes_max)?, &mut found, 0).during("read", path)?;
+        let read = read_full_at(&*self.open(path, bytes_max)?, &mut found, 0).during_read(path)?;
         if found[..read] == *expected {
             return Ok(());
         }

@@ -249,9 +249,8 @@ impl TarStream {
                     Ok(content) => files.push_back(BackupFile::in_memory(name, content)),
                     Err(error) if error.kind() == ErrorKind::NotFound && name != IDENTITY => {}
                     Err(source) => {
-                        let doing = "read";
                         return Err(StorageError::Io {
-                            doing,
+                            doing: storage::IoOperation::Read,
                             path,
                             source,
                         });

@@ -172,7 +172,7 @@ pub(super) fn accept_loss(path: &Path, damaged: &BTreeSet<PathBuf>) -> Result<()
     let lines = String::from_iter(findings(&dir, path).map(|line| line + "\n"));
     let written = DataDir::local(path).replace(LOSS_ACCEPTED, lines.as_bytes());
     written.map_err(|source| StorageError::Io {
-        doing: "write",
+        doing: storage::IoOperation::Other("write"),
         path: path.join(LOSS_ACCEPTED),
         source,
     })

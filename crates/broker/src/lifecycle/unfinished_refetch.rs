@@ -47,7 +47,7 @@ fn swap_files(dir: &Path) -> io::Result<Option<PathBuf>> {
 fn io_error(dir: &Path) -> impl FnOnce(io::Error) -> StorageError {
     let path = dir.to_path_buf();
     move |source| StorageError::Io {
-        doing: "replace the files in",
+        doing: storage::IoOperation::Other("replace the files in"),
         path,
         source,
     }

@@ -36,7 +36,7 @@ fn remove_if_present(dir: &DataDir, name: &str) -> Result<(), storage::StorageEr
     }
     dir.remove(name)
         .map_err(|source| storage::StorageError::Io {
-            doing: "remove",
+            doing: storage::IoOperation::Other("remove"),
             path: dir.join(name),
             source,
         })

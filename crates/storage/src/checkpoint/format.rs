@@ -91,7 +91,7 @@ fn has_file_header(bytes: &[u8]) -> bool {
 /// Validates the header and returns the format version.
 fn check_file_header(file: &dyn DiskFile, path: &Path) -> Result<u16> {
     let mut header = [0; FILE_HEADER_BYTES as usize];
-    read_full_at(file, &mut header, 0).during("read", path)?;
+    read_full_at(file, &mut header, 0).during_read(path)?;
     let damaged = StorageError::Corrupt {
         path: path.to_path_buf(),
         offset: 0,
@@ -387,7 +387,7 @@ impl<'a> SetReader<'a> {
             return Ok(None);
         }
         let mut bytes = vec![0; len as usize];
-        let read = read_full_at(self.file, &mut bytes, offset).during("read", self.path)?;
+        let read = read_full_at(self.file, &mut bytes, offset).during_read(self.path)?;
         Ok((read == bytes.len()).then_some(bytes))
     }
 

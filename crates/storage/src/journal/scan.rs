@@ -257,7 +257,7 @@ impl<'a> Scanner<'a> {
         let step = record::ALIGNMENT as usize;
         let mut start = offset + record::ALIGNMENT;
         loop {
-            let window = self.window.read_from(start).during("read", self.path)?;
+            let window = self.window.read_from(start).during_read(self.path)?;
             let headers = window
                 .windows(record::RECORD_HEADER_BYTES as usize)
                 .step_by(step);
@@ -277,7 +277,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn read(&mut self, offset: u64, len: u64) -> Result<Option<&[u8]>> {
-        self.window.get(offset, len).during("read", self.path)
+        self.window.get(offset, len).during_read(self.path)
     }
 }
 

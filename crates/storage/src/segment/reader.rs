@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::format::{self, FooterEntry, RecordIndex, SegmentHeader, SegmentKind, Trailer};
 use super::open_files::{OpenFiles, SegmentKey};
 use crate::disk::{DiskFile, read_full_at};
-use crate::error::{IoContext, Result, StorageError};
+use crate::error::{IoContext, IoOperation, Result, StorageError};
 use crate::journal::record;
 
 /// The size of one read during a scan, unless an item is larger.
@@ -277,7 +277,7 @@ impl SegmentFile {
     fn read_from_disk(&self, offset: u64, len: u64, bytes: &mut Vec<u8>) -> Result<()> {
         let rest = self.len()?.saturating_sub(offset);
         bytes.resize(len.min(rest) as usize, 0);
-        let read = read_full_at(&*self.file, bytes, offset).during("read", &self.path)?;
+        let read = read_full_at(&*self.file, bytes, offset).during_read(&self.path)?;
         bytes.truncate(read);
         Ok(())
     }
@@ -342,7 +342,7 @@ pub(super) fn entry_of(frame: &[u8], offset: u64) -> Option<FooterEntry> {
 /// file is then the one that the manifest lists, and not an older copy.
 pub(crate) fn has_damaged_checksum(file: &dyn DiskFile, path: &Path, listed: u32) -> Result<bool> {
     let mut frame = vec![0; format::ITEM_HEADER_BYTES as usize];
-    read_full_at(file, &mut frame, format::FILE_HEADER_BYTES).during("read", path)?;
+    read_full_at(file, &mut frame, format::FILE_HEADER_BYTES).during_read(path)?;
     let Some(header) = format::decode_item_header(&frame) else {
         return Ok(false);
     };
@@ -351,7 +351,7 @@ pub(crate) fn has_damaged_checksum(file: &dyn DiskFile, path: &Path, listed: u32
         frame_bytes.min(file.len().during("stat", path)?) as usize,
         0,
     );
-    read_full_at(file, &mut frame, format::FILE_HEADER_BYTES).during("read", path)?;
+    read_full_at(file, &mut frame, format::FILE_HEADER_BYTES).during_read(path)?;
     frame[..size_of_val(&listed)].copy_from_slice(&listed.to_le_bytes());
     Ok(format::item_range(&frame).is_some())
 }
@@ -365,7 +365,7 @@ pub(super) fn open_error(key: SegmentKey, error: std::io::Error, path: &Path) ->
         };
     }
     StorageError::Io {
-        doing: "open",
+        doing: IoOperation::Other("open"),
         path: path.to_path_buf(),
         source: error,
     }
