@@ -187,6 +187,7 @@ impl Background {
         if !self.await_applied(file)? {
             return Ok(());
         }
+        self.pool.headroom.begin_flush(Instant::now());
         let mut touched = self.owner.touched(file.id);
         let path = self.pool.path(file.id);
         let copying = self.segments.copy_lock.lock();
@@ -214,6 +215,7 @@ impl Background {
             self.pool.release_oldest()?;
             self.owner.released(*id);
         }
+        self.pool.headroom.end_flush(Instant::now());
         tracing::debug!(file = %file.id, files = files.len(), stores = touched.len(), adopted, copied, "journal file flushed");
         if self.pool.restore_cap() {
             tracing::info!("journal is back within storage.journal_cap");

@@ -11,8 +11,12 @@ use crate::resources::write_backlog::{SharedWindow, WriteBacklog};
 
 /// A shorter pause is put off until it has grown, because timers are not finer.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// How often a paused connection looks at the current rate.
-const PAUSE_STEP: Duration = Duration::from_millis(10);
+/// A paused connection looks at the current rate after half of its pause, within these bounds. Pauses
+/// are long when many connections share the rate.
+const PAUSE_STEP_MIN: Duration = Duration::from_millis(10);
+const PAUSE_STEP_MAX: Duration = Duration::from_millis(100);
+/// About what the declaration of a queue takes in the journal.
+const METADATA_CHANGE_BYTES: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct WriteHolds {
@@ -77,15 +81,25 @@ impl WriteHolds {
         backlog.is_high() || self.is_held(backlog) || self.pause(backlog).is_some()
     }
 
-    /// Waits until the connection may publish again. Cancel safe.
-    pub(crate) async fn wait(&self, backlog: &WriteBacklog) {
+    async fn wait_for_throttle(&self, backlog: &WriteBacklog) {
         let mut counted = None;
         while let Some(pause) = self.pause(backlog) {
             counted.get_or_insert_with(|| Arc::clone(&backlog.throttled));
+            let step = (pause / 2).clamp(PAUSE_STEP_MIN, PAUSE_STEP_MAX);
             // Boxed, because every connection's task would otherwise have room for a timer.
-            Box::pin(tokio::time::sleep(pause.min(PAUSE_STEP))).await;
+            Box::pin(tokio::time::sleep(pause.min(step))).await;
         }
-        drop(counted);
+    }
+
+    /// Counts a metadata change against the throttle, after the pause for the connection's earlier writes.
+    pub(crate) async fn admit_metadata_change(&self, backlog: &WriteBacklog) {
+        self.wait_for_throttle(backlog).await;
+        self.charge(backlog, METADATA_CHANGE_BYTES);
+    }
+
+    /// Waits until the connection may publish again. Cancel safe.
+    pub(crate) async fn wait(&self, backlog: &WriteBacklog) {
+        self.wait_for_throttle(backlog).await;
         backlog.wait_until(|| !self.is_held(backlog)).await;
         if backlog.is_high() {
             backlog.wait_drained().await;
@@ -101,7 +115,27 @@ impl WriteHolds {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_first_metadata_change_passes_a_throttle_at_once() {
+        let (backlog, holds) = (
+            WriteBacklog::new(None, Arc::default()),
+            WriteHolds::default(),
+        );
+        let passes = || {
+            let admitted = std::pin::pin!(holds.admit_metadata_change(&backlog));
+            admitted
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_ready()
+        };
+        backlog.set_paging_rate(Some(1.0));
+        assert_eq!([passes(), passes()], [true, false]);
+        backlog.set_paging_rate(None);
+        assert_eq!([passes(), passes()], [true, true]);
+    }
 
     #[test]
     fn a_full_window_holds_only_its_own_publishers_and_releases_them_in_order() {

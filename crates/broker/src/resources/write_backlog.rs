@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use broker_core::flow::{WriteWindow, throttled_rate};
+use broker_core::flow::{WriteWindow, journal_rate};
 use parking_lot::Mutex;
 use storage::JournalHeadroom;
 use tokio::sync::Notify;
@@ -109,9 +109,10 @@ impl WriteBacklog {
             self.headroom
                 .while_flush_is_due()
                 .and_then(|(left_bytes, headroom_bytes)| {
-                    throttled_rate(
+                    journal_rate(
                         left_bytes.saturating_sub(self.staged_bytes()),
                         headroom_bytes,
+                        || self.headroom.expected_flush_time(),
                     )
                 });
         let (own, remote) = (

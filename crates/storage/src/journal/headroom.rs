@@ -1,6 +1,10 @@
-//! Tells the owner, without a lock, how much the journal can still take while a flush is due.
+//! Tells the owner how much the journal can still take while a flush is due, and for how long that
+//! must last. It does not wait for the pool's lock, which is held during I/O.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use crate::options::Options;
 
@@ -13,6 +17,13 @@ pub struct JournalHeadroom {
     due_bytes: u64,
     sealed_bytes: AtomicU64,
     active_bytes: AtomicU64,
+    flush_times: Mutex<FlushTimes>,
+}
+
+#[derive(Debug, Default)]
+struct FlushTimes {
+    running_since: Option<Instant>,
+    previous: Duration,
 }
 
 impl JournalHeadroom {
@@ -39,6 +50,24 @@ impl JournalHeadroom {
         })
     }
 
+    /// Returns the time that the running flush has taken, or the previous one if that is longer. It is
+    /// zero while none runs.
+    pub fn expected_flush_time(&self) -> Duration {
+        let times = self.flush_times.lock();
+        times
+            .running_since
+            .map_or(Duration::ZERO, |since| since.elapsed().max(times.previous))
+    }
+
+    pub(crate) fn begin_flush(&self, now: Instant) {
+        self.flush_times.lock().running_since = Some(now);
+    }
+
+    pub(crate) fn end_flush(&self, now: Instant) {
+        let mut times = self.flush_times.lock();
+        times.previous = now - times.running_since.take().unwrap_or(now);
+    }
+
     pub(crate) fn set_sealed_bytes(&self, bytes: u64) {
         self.sealed_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -51,6 +80,17 @@ impl JournalHeadroom {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flush_is_expected_to_take_as_long_as_the_previous_one() {
+        let (headroom, start) = (JournalHeadroom::default(), Instant::now());
+        let hour = Duration::from_secs(3_600);
+        headroom.begin_flush(start);
+        headroom.end_flush(start + hour);
+        assert_eq!(headroom.expected_flush_time(), Duration::ZERO);
+        headroom.begin_flush(start);
+        assert_eq!(headroom.expected_flush_time(), hour);
+    }
 
     #[test]
     fn kept_files_cause_no_pressure_and_a_due_one_does() {

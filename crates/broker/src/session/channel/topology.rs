@@ -155,6 +155,8 @@ impl Channel {
     }
 
     async fn apply_change(&self, change: MetadataChange) -> Result<MetadataOutcome, Refusal> {
+        let (holds, context) = (&self.state.connection.write_holds, self.node.context());
+        holds.admit_metadata_change(&context.write_backlog).await;
         self.node.check_in_service()?;
         let author = &self.state.connection.options.user;
         let scope = self.state.connection.audit_scope();
