@@ -177,8 +177,11 @@ impl TotalsTable {
             .map(|(_, latency)| latency)
     }
 
+    /// Calls `exists` without a lock, because the readers of links would wait for it.
     pub(crate) fn retain(&self, exists: impl Fn(QueueId) -> bool) {
-        self.0.retain(|queue, _| exists(*queue));
+        for deleted in self.queues().into_iter().filter(|queue| !exists(*queue)) {
+            self.0.remove(&deleted);
+        }
     }
 }
 

@@ -439,9 +439,13 @@ impl Gossip {
     fn send_queue_stats(&self, host: &impl Host, changed: &[QueueId], scan: Scan) {
         let are_all = scan != Scan::Changed;
         if are_all {
-            self.stats
-                .received
-                .retain(|queue, _| host.engine().context.has_queue(*queue));
+            // `retain` would hold a lock that the readers of links need, for many lookups.
+            let reported = Vec::from_iter(self.stats.received.iter().map(|row| *row.key()));
+            for queue in reported {
+                if !host.engine().context.has_queue(queue) {
+                    self.stats.received.remove(&queue);
+                }
+            }
         }
         // A node that refuses parked messages lists their queue each time.
         let changed = BTreeSet::from_iter(changed.iter().copied());
