@@ -708,7 +708,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
             context.publishing.record_all(&context.stats);
         }
         if turn.is_multiple_of(HISTORY_EXPIRY_TICKS) {
-            node.context().expire_histories();
+            node.engine.context.expire_histories();
         }
         let now = clock::now();
         if turn.is_multiple_of(DISK_CHECK_TICKS) {

@@ -241,12 +241,14 @@ impl QueueContext {
     }
 
     /// Drops what is too old for the histories, and what they and the totals have of deleted queues.
-    pub(crate) fn expire_histories(&self) {
-        // Other nodes may have reported queues that this one is about to learn of.
-        let exists = |queue: QueueId| self.is_starting() || self.has_queue(queue);
-        self.over_all_queues(|| {
-            self.stats.histories.expire(clock::now(), exists);
-            self.stats.totals.retain(exists);
+    /// With many queues it does so in the background, because the caller also renews the leases.
+    pub(crate) fn expire_histories(self: &Arc<Self>) {
+        let (this, count) = (Arc::clone(self), self.queues.len() as u64);
+        offload::in_background(Some(&Handle::current()), count, move || {
+            // Other nodes may have reported queues that this one is about to learn of.
+            let exists = |queue: QueueId| this.is_starting() || this.has_queue(queue);
+            this.stats.histories.expire(clock::now(), exists);
+            this.stats.totals.retain(exists);
         });
     }
 
