@@ -50,7 +50,8 @@ impl Broker {
         let context = self.node().context();
         let changed = context.changes.take_since(&mut cursor.since);
         let revisited = std::mem::take(&mut cursor.revisited);
-        let is_recent = |at: Instant| at.elapsed() < FULL_PASS_INTERVAL;
+        let interval = FULL_PASS_INTERVAL * context.queues.pass_interval_factor();
+        let is_recent = |at: Instant| at.elapsed() < interval;
         let has_many = context.queues.len() >= QUEUES_MIN;
         let may_skip = has_many && cursor.full_pass_at.is_some_and(is_recent);
         let Some(mut ids) = changed.filter(|_| may_skip && self.has_same_sources(cursor)) else {

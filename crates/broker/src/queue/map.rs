@@ -16,6 +16,8 @@ use super::{Queue, QueueDriver};
 /// The queues that a pass takes at a time. They are still in the CPU's cache when it uses them, and
 /// a declaration waits for no more than these.
 const QUEUES_PER_STEP: usize = 256;
+/// Periodic passes over all queues wait one interval for each this many.
+const QUEUES_PER_PASS_INTERVAL: usize = 100_000;
 
 type Step<'a> = Take<Range<'a, QueueId, (QueueDriver, Arc<Queue>)>>;
 
@@ -52,6 +54,12 @@ impl QueueMap {
 
     pub(crate) fn len(&self) -> usize {
         self.in_order.read().len()
+    }
+
+    /// Returns the factor by which a periodic pass over all queues stretches its interval, so that its
+    /// share of the CPU does not grow with their number.
+    pub(crate) fn pass_interval_factor(&self) -> u32 {
+        (self.len() / QUEUES_PER_PASS_INTERVAL).max(1) as u32
     }
 
     /// Returns the queues in the order of their ids, and holds no lock in between. Those that are

@@ -236,17 +236,18 @@ enum Scan {
 }
 
 impl ScanSchedule {
-    fn take_due(&mut self, now: Instant) -> Option<Scan> {
+    fn take_due(&mut self, now: Instant, interval_factor: u32) -> Option<Scan> {
         if self.due_at.is_some_and(|at| now < at) {
             return None;
         }
         self.due_at = Some(now + SEND_INTERVAL);
+        let scans_between = SCANS_BETWEEN_FULL_SCANS * interval_factor;
         if std::mem::take(&mut self.resends) {
-            self.scans_until_full = SCANS_BETWEEN_FULL_SCANS;
+            self.scans_until_full = scans_between;
             return Some(Scan::Resend);
         }
         let left = self.scans_until_full.checked_sub(1);
-        self.scans_until_full = left.unwrap_or(SCANS_BETWEEN_FULL_SCANS);
+        self.scans_until_full = left.unwrap_or(scans_between);
         Some(left.map_or(Scan::All, |_| Scan::Changed))
     }
 
@@ -411,7 +412,8 @@ impl Gossip {
             return;
         }
         let began = Instant::now();
-        let Some(scan) = self.stats.schedule.lock().take_due(began) else {
+        let factor = host.engine().context.queues.pass_interval_factor();
+        let Some(scan) = self.stats.schedule.lock().take_due(began, factor) else {
             return;
         };
         let changed = std::mem::take(&mut *self.stats.changed.lock());
@@ -594,7 +596,7 @@ mod tests {
             (QueueId(1), ready(1))
         });
         remote_stats.take_changed(requesting, Scan::All);
-        let next = remote_stats.schedule.lock().take_due(Instant::now());
+        let next = remote_stats.schedule.lock().take_due(Instant::now(), 1);
         assert!(next == Some(Scan::Resend));
     }
 
