@@ -348,6 +348,13 @@ impl<C: ContentHandle> MessageTable<C> {
 
     #[cold]
     fn chunk_index_past_gaps(&self, number: u64) -> Option<usize> {
+        // Gaps are usually near the front, where consumers have been.
+        let from_back = self.chunks.back()?.number.checked_sub(number)?;
+        if let Some(earliest) = (self.chunks.len() - 1).checked_sub(from_back as usize)
+            && self.chunks[earliest].number == number
+        {
+            return Some(earliest);
+        }
         self.chunks
             .binary_search_by_key(&number, |chunk| chunk.number)
             .ok()
