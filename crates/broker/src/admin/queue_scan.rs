@@ -85,6 +85,12 @@ impl Broker {
         scan
     }
 
+    /// Returns all queues, in the order of their ids. Unlike a pass over the metadata, it does not hold
+    /// up a change, and with that every later reader.
+    pub fn queue_records(&self) -> Vec<Arc<QueueRecord>> {
+        self.records_of(self.node().context().queues.drivers().map(|(id, _)| id))
+    }
+
     /// Returns the queues that this node leads with a majority, in the order of their ids. It does not
     /// touch the others.
     pub fn led_queues(&self) -> Vec<Arc<QueueRecord>> {

@@ -13,7 +13,7 @@ use crate::state::Api;
 pub(crate) fn queue_counts(api: &Api) -> HashMap<u32, usize> {
     // The number in a record is not that of its group, so one queue of each is looked up.
     let mut by_record: HashMap<u32, (QueueId, usize)> = HashMap::new();
-    for record in api.broker().metadata().queues() {
+    for record in api.broker().queue_records() {
         if record.kind.is_replicated() {
             by_record.entry(record.group).or_insert((record.id, 0)).1 += 1;
         }
@@ -32,12 +32,8 @@ pub(crate) fn queues_in_groups(
     api: &Api,
     group_is: impl Fn(&GroupView) -> bool,
 ) -> Vec<Arc<QueueRecord>> {
-    let mut queues: Vec<Arc<QueueRecord>> = {
-        let metadata = api.broker().metadata();
-        let all = metadata.vhosts().flat_map(|vhost| vhost.queues());
-        let replicated = all.filter(|queue| queue.kind.is_replicated());
-        replicated.cloned().collect()
-    };
+    let mut queues = api.broker().queue_records();
+    queues.retain(|record| record.kind.is_replicated());
     let mut by_record: HashMap<u32, bool> = HashMap::new();
     queues.retain(|record| {
         if let Some(is_selected) = by_record.get(&record.group) {

@@ -83,7 +83,7 @@ struct QueueBytes {
 
 /// Returns the memory of the queues' data structures, excluding message bodies.
 fn queue_bytes(api: &Api) -> QueueBytes {
-    let records: Vec<_> = api.broker().metadata().queues().cloned().collect();
+    let records = api.broker().queue_records();
     let mut bytes = QueueBytes::default();
     for record in records {
         let of_queue = api

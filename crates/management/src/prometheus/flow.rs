@@ -74,7 +74,7 @@ pub(super) fn write_queues(api: &Api, scope: &Scope, out: &mut Exposition) {
     let records = match scan {
         // The others add nothing to the sums.
         Some(scan) => broker.records_of(scan.flow_controlled.iter().copied()),
-        None => broker.metadata().queues().cloned().collect(),
+        None => broker.queue_records(),
     };
     let flows = Vec::from_iter(
         queues::in_scope(scope, records)

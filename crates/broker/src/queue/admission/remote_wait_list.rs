@@ -21,7 +21,7 @@ use super::Load;
 
 /// The most messages of one channel that are reported.
 pub(super) const REPORTED_MAX: usize = 64;
-/// A report expires after this time. A node repeats its reports four times a second.
+/// A report expires after this time. A node repeats its reports several times a second.
 const REPORT_LIFETIME: Millis = Millis(1_500);
 /// A reservation expires after this time. Its message was then discarded with its channel, or timed
 /// out.
