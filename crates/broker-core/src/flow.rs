@@ -89,7 +89,7 @@ pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
-pub use write_throttle::{WriteDebt, journal_rate, throttled_rate};
+pub use write_throttle::{WriteDebt, WriterCount, journal_rate, throttled_rate};
 pub use write_window::WriteWindow;
 
 /// Default for the longest time that a message waits for an overfull queue, in milliseconds.

@@ -2,8 +2,8 @@
 //!
 //! At its cap the journal takes nothing, not even a vote or an ack. So the rate of all publishers together
 //! falls exponentially in the second half of the journal's headroom, and settles where the flush keeps
-//! up. Each connection pauses for its own bytes, so a light publisher hardly notices. Linux throttles the
-//! writers of dirty pages in this way.
+//! up. Each connection that writes gets an equal share and pauses for its own bytes, so a light publisher
+//! hardly notices. Linux throttles the writers of dirty pages in this way.
 //!
 //! A flush that writes a file for each of very many queues can be slower than the lowest of those rates.
 //! So half of the space that is left is also spread over the time that a flush takes.
@@ -52,6 +52,8 @@ pub fn journal_rate(
 pub struct WriteDebt {
     bytes: f64,
     updated_at: Duration,
+    /// The second in which [`WriterCount`] last counted the connection.
+    counted_in: Option<u64>,
 }
 
 impl WriteDebt {
@@ -72,6 +74,33 @@ impl WriteDebt {
         rate.map_or(Duration::ZERO, |rate| {
             Duration::from_secs_f64(self.bytes / rate)
         })
+    }
+}
+
+/// Counts the connections that have written or paused in this second or the previous one.
+///
+/// Those that do not pause count too. Hundreds of clients that each wait for a reply would otherwise all
+/// get the whole rate.
+#[derive(Debug, Default)]
+pub struct WriterCount {
+    second: u64,
+    current: u32,
+    previous: u32,
+}
+
+impl WriterCount {
+    /// Counts the connection with this debt, and returns its share of the rate.
+    pub fn share(&mut self, rate: f64, debt: &mut WriteDebt, now: Duration) -> f64 {
+        let second = now.as_secs().max(self.second);
+        if second > self.second {
+            let ended = std::mem::take(&mut self.current);
+            self.previous = if second == self.second + 1 { ended } else { 0 };
+            self.second = second;
+        }
+        if debt.counted_in.replace(second) != Some(second) {
+            self.current += 1;
+        }
+        rate / f64::from(self.current.max(self.previous))
     }
 }
 
@@ -107,6 +136,36 @@ mod tests {
             left_after_flush(10, by_time),
             left_after_flush(10, by_space)
         );
+    }
+
+    #[test]
+    fn clients_that_wait_for_each_reply_share_the_rate() {
+        const RATE: f64 = 60_000.0;
+        const REQUEST_BYTES: u64 = 600;
+        let (round_trip, end) = (Duration::from_millis(300), Duration::from_secs(100));
+        let mut writers = WriterCount::default();
+        let mut clients = Vec::from_iter((0..200).map(|_| (WriteDebt::default(), Duration::ZERO)));
+        let mut written = 0;
+        for now in (0..end.as_millis() as u64 / 10).map(|step| Duration::from_millis(10 * step)) {
+            for (debt, replied_at) in clients.iter_mut().filter(|(_, at)| *at <= now) {
+                let share = writers.share(RATE, debt, now);
+                if debt.pause(Some(share), now).is_zero() {
+                    debt.add(REQUEST_BYTES, now);
+                    (written, *replied_at) = (written + REQUEST_BYTES, now + round_trip);
+                }
+            }
+        }
+        let ratio = written as f64 / end.as_secs_f64() / RATE;
+        assert!((0.9..1.1).contains(&ratio), "{ratio}");
+    }
+
+    #[test]
+    fn a_connection_that_has_stopped_writing_gives_up_its_share() {
+        let (mut writers, seconds) = (WriterCount::default(), Duration::from_secs);
+        let [mut busy, mut stopped] = [(); 2].map(|()| WriteDebt::default());
+        writers.share(10.0, &mut stopped, seconds(5));
+        let shares = [5, 5, 6, 7].map(|now| writers.share(10.0, &mut busy, seconds(now)));
+        assert_eq!(shares.map(|share| share as u32), [5, 5, 5, 10]);
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl WriteHolds {
     /// Counts published bytes against the throttle, if there is one.
     #[inline]
     pub(crate) fn charge(&self, backlog: &WriteBacklog, bytes: usize) {
-        if backlog.connection_rate().is_some() {
+        if backlog.throttled_rate().is_some() {
             let mut debt = self.debt.lock();
             debt.add(bytes as u64, backlog.now());
             self.has_debt.store(true, Ordering::Relaxed);
@@ -45,7 +45,7 @@ impl WriteHolds {
             return None;
         }
         let mut debt = self.debt.lock();
-        let pause = debt.pause(backlog.connection_rate(), backlog.now());
+        let pause = backlog.pause_for(&mut debt);
         self.has_debt.store(!pause.is_zero(), Ordering::Relaxed);
         (pause >= PAUSE_MIN).then_some(pause)
     }
@@ -82,9 +82,7 @@ impl WriteHolds {
     }
 
     async fn wait_for_throttle(&self, backlog: &WriteBacklog) {
-        let mut counted = None;
         while let Some(pause) = self.pause(backlog) {
-            counted.get_or_insert_with(|| Arc::clone(&backlog.throttled));
             let step = (pause / 2).clamp(PAUSE_STEP_MIN, PAUSE_STEP_MAX);
             // Boxed, because every connection's task would otherwise have room for a timer.
             Box::pin(tokio::time::sleep(pause.min(step))).await;

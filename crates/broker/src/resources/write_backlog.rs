@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use broker_core::flow::{WriteWindow, journal_rate};
+use broker_core::flow::{WriteDebt, WriteWindow, WriterCount, journal_rate};
 use parking_lot::Mutex;
 use storage::JournalHeadroom;
 use tokio::sync::Notify;
@@ -39,8 +39,8 @@ pub(crate) struct WriteBacklog {
     /// The rate of this node, and the lowest of the others. 0 stands for no limit.
     paging_rate: AtomicUsize,
     remote_paging_rate: AtomicUsize,
-    /// Has a clone for each connection that pauses for the throttle.
-    pub(crate) throttled: Arc<()>,
+    /// Its lock is taken after that of a connection's debt.
+    writers: Mutex<WriterCount>,
     drained: Notify,
     /// Held while a large body waits for its reservation, so that large bodies proceed one at a
     /// time.
@@ -65,7 +65,7 @@ impl WriteBacklog {
             headroom,
             paging_rate: AtomicUsize::new(0),
             remote_paging_rate: AtomicUsize::new(0),
-            throttled: Arc::default(),
+            writers: Mutex::default(),
             drained: Notify::new(),
             large_bodies: tokio::sync::Mutex::default(),
             stored_bytes: AtomicUsize::new(0),
@@ -102,9 +102,9 @@ impl WriteBacklog {
         self.drained.notify_waiters();
     }
 
-    /// Returns the bytes per second that one connection may publish, or `None` for no limit.
+    /// Returns the bytes per second that all connections together may publish, or `None` for no limit.
     #[inline]
-    pub(crate) fn connection_rate(&self) -> Option<f64> {
+    pub(crate) fn throttled_rate(&self) -> Option<f64> {
         let of_journal =
             self.headroom
                 .while_flush_is_due()
@@ -123,8 +123,14 @@ impl WriteBacklog {
             return None;
         }
         let rates = [of_journal, own, (remote > 0).then_some(remote as f64)];
-        let rate = rates.into_iter().flatten().reduce(f64::min)?;
-        Some(rate / (Arc::strong_count(&self.throttled) - 1).max(1) as f64)
+        rates.into_iter().flatten().reduce(f64::min)
+    }
+
+    /// Returns how long the connection with this debt must pause at its share of that rate.
+    pub(crate) fn pause_for(&self, debt: &mut WriteDebt) -> Duration {
+        let (rate, now) = (self.throttled_rate(), self.now());
+        let share = rate.map(|rate| self.writers.lock().share(rate, debt, now));
+        debt.pause(share, now)
     }
 
     /// Returns the bytes per second that publishers are held to while paging out is behind.
