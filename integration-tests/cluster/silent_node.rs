@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use integration_tests::connection::{QUIET, TIMEOUT, WaitError};
 use integration_tests::request::{
-    basic_consume, basic_get, queue_declare, queue_delete, queue_purge,
+    basic_consume, basic_get, channel_close, queue_declare, queue_delete, queue_purge,
 };
 use integration_tests::{
     Channel, ConsumerSpec, Delivery, ExchangeSpec, Properties, Publication, QueueSpec, Value,
@@ -18,6 +18,7 @@ use integration_tests::{
 };
 
 use crate::delay_proxy::DelayProxy;
+use crate::delivery_counts::count;
 use crate::host::Machines;
 use crate::local_cluster::{NODES, SHORT_NODE_TIMEOUT, TestCluster, others};
 
@@ -253,6 +254,31 @@ fn reset_links_and_a_paused_leader_only_delay_clients() {
 #[test]
 fn reset_links_and_a_paused_follower_only_delay_clients() {
     expect_only_delays(1, Duration::from_secs(5));
+}
+
+/// The default `cluster.node_timeout` is longer than any wait of this test.
+#[test]
+fn a_close_while_the_leader_is_silent_requeues_without_the_node_timeout() {
+    let cluster = TestCluster::of_nodes(NODES, &[ONE_GROUP]);
+    // One of the two holders is on the node of the next leader.
+    let queues = [("first", 1), ("second", 2)];
+    for (queue, _) in queues {
+        declare(&cluster, 1, &QueueSpec::quorum(queue));
+    }
+    set_leader(&cluster, "first", SILENT);
+    let holders = queues.map(|(queue, node)| hold(&cluster, node, queue).0);
+    let second_workers = queues.map(|(queue, _)| consume(&cluster, 1, queue));
+    // After these checks, the deliveries are also old enough for a new leader to know of them.
+    second_workers.iter().for_each(Channel::expect_no_delivery);
+
+    cluster.node(SILENT).pause();
+    for holder in &holders {
+        holder.send(&channel_close());
+    }
+    for worker in &second_workers {
+        let delivery = worker.expect_delivery();
+        assert_eq!((delivery.text(), count(&delivery)), ("held".into(), 1));
+    }
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Operations on all the queues that a channel or connection uses, mostly for closing it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use broker_core::queue::ReturnCause;
+use broker_core::metadata::QueueId;
+use broker_core::queue::{EntryId, ReturnCause};
 use rustc_hash::FxHashSet;
 
 use super::{Engine, PendingDeletion};
@@ -54,14 +56,26 @@ impl Engine {
                 None => {}
             }
         });
+        let mut held: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
         let queues = {
             let mut deliveries = channel.deliveries.lock();
-            deliveries.open = false;
+            let was_open = std::mem::replace(&mut deliveries.open, false);
+            if was_open && self.cluster().is_some() && !channel.connection.is_remote() {
+                for own in deliveries.unacked.iter().chain(&deliveries.uncommitted) {
+                    held.entry(own.queue).or_default().push(own.entry);
+                }
+            }
             std::mem::take(&mut deliveries.queues).to_vec()
         };
         let queues = queues.into_iter().filter_map(|id| self.context.queue(id));
         let gone = queues
             .filter_map(|queue| {
+                if queue.driver.is_replicated()
+                    && !queue.is_stream()
+                    && let Some((cluster, held)) = self.cluster().zip(held.get(&queue.id))
+                {
+                    cluster.buffer_close(&queue, channel.id, held, cause);
+                }
                 let mut deferred = Deferred::default();
                 self.detach_from(&queue, channel.id, cause, &mut deferred);
                 self.run_deferred(&queue, deferred)

@@ -58,6 +58,10 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Pauses all consumers that a connection has on remote queues.
     fn pause_remote_consumers(&self, connection: ConnectionId);
 
+    /// Keeps the requeues that a channel's close causes in a replicated queue, for a change of its
+    /// leader. Call before `forget_channel`.
+    fn buffer_close(&self, queue: &Queue, channel: ChannelId, held: &[EntryId], cause: ReturnCause);
+
     /// Forgets the consumers that a closing channel has on a queue.
     fn forget_channel(&self, queue: &Queue, channel: ChannelId);
 

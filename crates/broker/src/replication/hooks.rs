@@ -63,6 +63,16 @@ impl ClusterHooks for Replication {
         self.proxy.pause_remote_consumers(self, connection);
     }
 
+    fn buffer_close(
+        &self,
+        queue: &Queue,
+        channel: ChannelId,
+        held: &[EntryId],
+        cause: ReturnCause,
+    ) {
+        self.proxy.buffer_close(self, queue, channel, held, cause);
+    }
+
     fn forget_channel(&self, queue: &Queue, channel: ChannelId) {
         self.proxy.forget_channel(self, queue, channel);
     }

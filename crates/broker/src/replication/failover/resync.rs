@@ -451,6 +451,10 @@ impl Failover {
     fn report_unacked(&self, replication: &Replication, group: GroupId, leader: NodeId) {
         for channel in local_channels(replication.context()) {
             let deliveries = channel.deliveries.lock();
+            if !deliveries.open {
+                // Its requeues are in the settlement buffer.
+                continue;
+            }
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();
             for own in deliveries.outstanding() {
                 if own
@@ -475,7 +479,7 @@ impl Failover {
             }
             // Send under the lock, so that if the channel closes, its detach message follows this
             // one.
-            for (queue, entries) in loose.iter().filter(|_| deliveries.open) {
+            for (queue, entries) in &loose {
                 let unacked = Wire::Unacked {
                     queue: *queue,
                     channel_id: channel.id,

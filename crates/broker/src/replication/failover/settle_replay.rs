@@ -8,7 +8,7 @@
 //!
 //! Repeating an ack or a discard is harmless, but a requeue must count once. It is therefore kept
 //! with the acquired count of its delivery (`queue::redeliveries`), which the leader compares with
-//! the message's.
+//! the message's. The close of a channel is kept as a requeue of all that it held.
 //!
 //! To empty the buffer, the node periodically asks the leader for a *barrier*. The leader stages an
 //! empty command behind the settlements that it has received. It confirms the barrier when that

@@ -53,7 +53,7 @@ pub(crate) struct Attachment {
     /// The node that the consumer is attached to, if any.
     attached_to: Option<NodeId>,
     /// Whether an attach is in progress.
-    is_attaching: bool,
+    pub(super) is_attaching: bool,
     /// A node that dropped its consumers while the attach was in progress. An attach that ends at
     /// that node is void.
     invalidated_by: Option<NodeId>,
