@@ -3,6 +3,9 @@
 //! SluiceMQ stores the position as a named offset. For any other broker, the shovel follows the
 //! offsets of its deliveries and stores the position in a global parameter. AMQP does not reveal the
 //! type of another broker's queue, so every remote queue is treated as a possible stream.
+//!
+//! While a node is paused, another runs its shovels and moves their positions. A consumer of a stream
+//! does not notice that, so the first node starts such a shovel again.
 
 use std::future::pending;
 use std::time::Duration;
@@ -12,7 +15,7 @@ use broker_core::metadata::QueueId;
 use broker_core::policy_value::PolicyValue;
 use broker_core::settings::QueueKind;
 use broker_core::{Metadata, MetadataChange, VhostName};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::definition::{Definition, DeleteAfter};
 use crate::context::LinkContext;
@@ -28,6 +31,9 @@ const FIRST_SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval after that. With an old position, a successor only repeats messages.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 const SAVE_WAIT_MAX: Duration = Duration::from_secs(2);
+const PAUSE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A check that is this late shows a pause. A shorter one cannot break the links to the other nodes.
+const PAUSE_MIN: Duration = Duration::from_millis(1_500);
 
 /// The position of one shovel.
 pub(super) struct Position<'a> {
@@ -36,12 +42,16 @@ pub(super) struct Position<'a> {
     definition: &'a Definition,
     /// `None` unless the source may be a remote stream.
     remote: Option<RemoteStream>,
+    /// Whether the source is known to keep the position, without a look at its deliveries.
+    is_named_offset: bool,
 }
 
 struct RemoteStream {
     tracker: StreamTracker,
     uri: String,
     has_named_offsets: bool,
+    /// What the global parameter held when the consumer started.
+    stored_at_start: Option<i64>,
 }
 
 impl<'a> Position<'a> {
@@ -55,6 +65,7 @@ impl<'a> Position<'a> {
             shovel,
             definition,
             remote: None,
+            is_named_offset: false,
         }
     }
 
@@ -69,26 +80,32 @@ impl<'a> Position<'a> {
         if definition.source.queue.is_none()
             || definition.ack_mode == AckMode::NoAck
             || definition.delete_after == DeleteAfter::QueueLength
-            || (has_named_offsets && arguments.contains_key(OFFSET_NAME))
         {
+            return arguments;
+        }
+        if has_named_offsets && arguments.contains_key(OFFSET_NAME) {
+            self.is_named_offset = true;
             return arguments;
         }
         if is_local {
             if self.local_stream(source.vhost()).is_some() {
                 arguments.push(OFFSET_NAME, self.offset_name(""));
+                self.is_named_offset = true;
             }
             return arguments;
         }
+        let stored_at_start = self.stored_offset();
         if has_named_offsets {
             // Other brokers may have a shovel of the same name.
             arguments.push(OFFSET_NAME, self.offset_name(&self.context.cluster_name()));
-        } else if let Some(offset) = self.stored_offset() {
+        } else if let Some(offset) = stored_at_start {
             arguments.insert(STREAM_OFFSET, offset);
         }
         self.remote = Some(RemoteStream {
             tracker: source.track_stream(),
             uri: source.uri().to_string(),
             has_named_offsets,
+            stored_at_start,
         });
         arguments
     }
@@ -107,6 +124,7 @@ impl<'a> Position<'a> {
         let result = tokio::select! {
             result = forwarding => result,
             result = self.keep_saving::<T>() => result,
+            result = self.restart_after_pause::<T>() => result,
         };
         self.save().await;
         result
@@ -120,6 +138,25 @@ impl<'a> Position<'a> {
             if self.save().await {
                 interval = SAVE_INTERVAL;
             }
+        }
+        pending().await
+    }
+
+    /// Never returns. The link's runner ends the attempt in the usual way.
+    async fn restart_after_pause<T>(&self) -> T {
+        let may_be_taken_over = self.context.broker().cluster_node().is_some();
+        if may_be_taken_over && (self.is_named_offset || self.remote.is_some()) {
+            wait_for_pause().await;
+            // Only a delivery shows that a remote queue is a stream.
+            let is_unknown = |remote: &RemoteStream| remote.tracker.resume_offset().is_none();
+            while self.remote.as_ref().is_some_and(is_unknown) {
+                sleep(PAUSE_CHECK_INTERVAL).await;
+            }
+            tracing::info!(
+                vhost = %self.context.vhost(), shovel = self.shovel,
+                "restarting a shovel at its stored position, because this node was paused"
+            );
+            self.context.cell.restart.notify_one();
         }
         pending().await
     }
@@ -148,7 +185,8 @@ impl<'a> Position<'a> {
         if remote.has_named_offsets {
             return fix_cluster_name(self.context).await;
         }
-        if self.stored_offset() != Some(offset) {
+        self.context.broker().caught_up().await;
+        if replaces_stored(offset, self.stored_offset(), remote.stored_at_start) {
             let change = MetadataChange::SetGlobalParameter {
                 name: self.parameter_name().into(),
                 value: PolicyValue::Map(vec![
@@ -226,5 +264,36 @@ impl<'a> Position<'a> {
 
     fn name(&self, prefix: &str, scope: &str) -> String {
         shovel_name(prefix, &self.context.vhost(), self.shovel, scope)
+    }
+}
+
+/// Returns when this process has been paused.
+async fn wait_for_pause() {
+    loop {
+        let due_at = Instant::now() + PAUSE_CHECK_INTERVAL;
+        sleep(PAUSE_CHECK_INTERVAL).await;
+        if due_at.elapsed() >= PAUSE_MIN {
+            return;
+        }
+    }
+}
+
+/// Returns whether to store `offset`. A higher value stays if another node has stored it meanwhile.
+/// One from before the consumer's start is replaced, because the stream was then created again.
+fn replaces_stored(offset: i64, stored: Option<i64>, stored_at_start: Option<i64>) -> bool {
+    stored.is_none_or(|own| own < offset || (own > offset && stored == stored_at_start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_goes_back_only_for_a_stream_that_was_created_again() {
+        assert!(replaces_stored(5, None, None));
+        assert!(replaces_stored(5, Some(4), Some(1)));
+        assert!(!replaces_stored(5, Some(5), Some(5)));
+        assert!(!replaces_stored(5, Some(90), Some(1)));
+        assert!(replaces_stored(5, Some(90), Some(90)));
     }
 }
