@@ -580,6 +580,7 @@ mod tests {
     use crate::format::batch::{BATCH_VERSION, NewMessage, put_publish};
     use crate::format::ids::stream_of;
     use crate::log::completion::PeerReceipt;
+    use crate::queue::observer::{QueueEvent, QueueObserver};
 
     #[derive(Default)]
     struct Outcomes(Mutex<Vec<PublishOutcome>>);
@@ -615,6 +616,34 @@ mod tests {
         engine.apply_batch(stream_of(GroupId(1)), &entry, &completions, |_| {});
         let outcome = outcomes.0.lock().pop();
         outcome.expect("the publish has an outcome")
+    }
+
+    /// Applies a publish as soon as a queue has left the queue map, as another thread might.
+    #[derive(Debug, Default)]
+    struct PublishAtDeletion {
+        engine: Mutex<Weak<Engine>>,
+        outcome: Mutex<Option<PublishOutcome>>,
+    }
+
+    impl QueueObserver for PublishAtDeletion {
+        fn observe(&self, _: QueueId, event: QueueEvent<'_>) {
+            if let QueueEvent::Deleted = event {
+                let engine = self.engine.lock().upgrade().unwrap();
+                *self.outcome.lock() = Some(apply(&engine, 1, valid_batch()));
+            }
+        }
+    }
+
+    #[test]
+    fn a_publish_is_rejected_while_its_queue_is_removed_for_being_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let observer = Arc::new(PublishAtDeletion::default());
+        let engine = testing::observed_engine(dir.path(), Some(observer.clone()));
+        *observer.engine.lock() = Arc::downgrade(&engine);
+        let queue = engine.add_declared_queue(engine.new_queue(&testing::transient_queue()));
+        queue.begin_deletion_if(false, true);
+        engine.remove_queue(queue.id);
+        assert_eq!(*observer.outcome.lock(), Some(PublishOutcome::Rejected));
     }
 
     #[test]

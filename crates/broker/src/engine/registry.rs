@@ -127,14 +127,17 @@ impl Engine {
         if self.may_have_unsaved_messages(id) {
             return;
         }
+        // This comes first, because a message that finds neither queue nor tombstone is confirmed.
+        if let Some(queue) = self.context.queue(id)
+            && queue.with_state_unloaded(|state| state.is_deleting_if_empty()) == Some(true)
+        {
+            self.tombstones.add(id);
+        }
         let Some(queue) = self.context.queues.remove(id) else {
             return;
         };
         self.context.observe(id, || QueueEvent::Deleted);
         self.context.changes.invalidate();
-        if queue.with_state(|state| state.is_deleting_if_empty()) == Some(true) {
-            self.tombstones.add(id);
-        }
         self.context.set_dead_letters_held(id, false);
         if !queue.is_delay_store() {
             let (_, traffic) = queue.local_stats();

@@ -14,9 +14,15 @@ use super::transient::TransientBatch;
 use super::{Engine, EngineOptions};
 use crate::base::data_dir::DataDir;
 use crate::client::flow::FlowOptions;
+use crate::queue::observer::QueueObserver;
 
 /// Returns a standalone engine on an empty directory. Its journal is not started.
 pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
+    observed_engine(dir, None)
+}
+
+/// Like [`engine`], with an observer of its queues.
+pub(crate) fn observed_engine(dir: &Path, observer: Option<Arc<dyn QueueObserver>>) -> Arc<Engine> {
     let (storage, _) =
         Storage::open(dir, storage::Options::default()).expect("an empty directory opens");
     let options = EngineOptions {
@@ -26,7 +32,7 @@ pub(crate) fn engine(dir: &Path) -> Arc<Engine> {
         defaults: ClusterDefaults::default(),
         flow: FlowOptions::default(),
         flow_policy: FlowPolicy::default(),
-        observer: None,
+        observer,
     };
     Engine::new(options, storage, None)
 }
