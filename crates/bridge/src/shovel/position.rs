@@ -43,7 +43,7 @@ pub(super) struct Position<'a> {
     /// `None` unless the source may be a remote stream.
     remote: Option<RemoteStream>,
     /// Whether the source is known to keep the position, without a look at its deliveries.
-    is_named_offset: bool,
+    is_kept_by_source: bool,
 }
 
 struct RemoteStream {
@@ -65,7 +65,7 @@ impl<'a> Position<'a> {
             shovel,
             definition,
             remote: None,
-            is_named_offset: false,
+            is_kept_by_source: false,
         }
     }
 
@@ -84,13 +84,13 @@ impl<'a> Position<'a> {
             return arguments;
         }
         if has_named_offsets && arguments.contains_key(OFFSET_NAME) {
-            self.is_named_offset = true;
+            self.is_kept_by_source = true;
             return arguments;
         }
         if is_local {
             if self.local_stream(source.vhost()).is_some() {
                 arguments.push(OFFSET_NAME, self.offset_name(""));
-                self.is_named_offset = true;
+                self.is_kept_by_source = true;
             }
             return arguments;
         }
@@ -145,7 +145,7 @@ impl<'a> Position<'a> {
     /// Never returns. The link's runner ends the attempt in the usual way.
     async fn restart_after_pause<T>(&self) -> T {
         let may_be_taken_over = self.context.broker().cluster_node().is_some();
-        if may_be_taken_over && (self.is_named_offset || self.remote.is_some()) {
+        if may_be_taken_over && (self.is_kept_by_source || self.remote.is_some()) {
             wait_for_pause().await;
             // Only a delivery shows that a remote queue is a stream.
             let is_unknown = |remote: &RemoteStream| remote.tracker.resume_offset().is_none();

@@ -31,7 +31,7 @@ impl WriteHolds {
     /// Counts published bytes against the throttle, if there is one.
     #[inline]
     pub(crate) fn charge(&self, backlog: &WriteBacklog, bytes: usize) {
-        if backlog.throttled_rate().is_some() {
+        if backlog.rate_limit().is_some() {
             let mut debt = self.debt.lock();
             debt.add(bytes as u64, backlog.now());
             self.has_debt.store(true, Ordering::Relaxed);

@@ -104,7 +104,7 @@ impl WriteBacklog {
 
     /// Returns the bytes per second that all connections together may publish, or `None` for no limit.
     #[inline]
-    pub(crate) fn throttled_rate(&self) -> Option<f64> {
+    pub(crate) fn rate_limit(&self) -> Option<f64> {
         let of_journal =
             self.headroom
                 .while_flush_is_due()
@@ -128,7 +128,7 @@ impl WriteBacklog {
 
     /// Returns how long the connection with this debt must pause at its share of that rate.
     pub(crate) fn pause_for(&self, debt: &mut WriteDebt) -> Duration {
-        let (rate, now) = (self.throttled_rate(), self.now());
+        let (rate, now) = (self.rate_limit(), self.now());
         let share = rate.map(|rate| self.writers.lock().share(rate, debt, now));
         debt.pause(share, now)
     }
