@@ -10,10 +10,10 @@ use super::Engine;
 use super::route::is_persisted;
 use super::streams::StreamBatch;
 use crate::base::error::OpenError;
-use crate::format::batch::{BatchCommand, BatchCommands, Blob};
+use crate::format::batch::{BatchCommand, BatchCommands, Blob, EntryMeta};
 use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::entry_id;
-use crate::format::message_ref::{MessageRef, ResidentBatch};
+use crate::format::message_ref::ResidentBatch;
 use crate::queue::admission::Load;
 use crate::queue::{Queue, QueueRole, QueueState, resident};
 
@@ -39,15 +39,85 @@ pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueChe
     }
 }
 
-fn restore_entry(queue: &Queue, state: &mut QueueState, entry: Entry<MessageRef>) {
-    let (id, bytes) = (entry.id, entry.bytes);
-    let content = entry.content.clone();
-    if state.machine.restore(entry) {
-        state.memory.add(&content);
-        state.arrived.add(Load::of(bytes, content.resident_len()));
-    } else {
-        tracing::debug!(queue = %queue.name, entry = id.0, "skipped a message that was already restored");
+/// Consecutive messages of a batch that have the same targets and the same `EntryMeta`.
+struct LoggedRun<'a> {
+    batch: &'a Arc<ResidentBatch>,
+    meta: &'a EntryMeta,
+    first_id: EntryId,
+    messages: &'a [LoggedMessage<'a>],
+}
+
+/// A parsed message, and its place in the batch.
+struct LoggedMessage<'a> {
+    blob: Blob<'a>,
+    at: u32,
+    len: u32,
+}
+
+/// Parses the message whose offset and length are `first`, and the rest of its run. Returns `None` if
+/// one is invalid.
+fn read_run<'a>(
+    batch: &'a [u8],
+    first: (u32, u32),
+    commands: &mut BatchCommands<'a>,
+    messages: &mut Vec<LoggedMessage<'a>>,
+) -> Option<()> {
+    let mut exchange = messages.last().map_or("", |last| last.blob.exchange);
+    messages.clear();
+    let mut next = Some(first);
+    while let Some((at, len)) = next {
+        let blob = Blob::parse_expecting(&batch[at as usize..][..len as usize], (exchange, b""))?;
+        exchange = blob.exchange;
+        messages.push(LoggedMessage { blob, at, len });
+        next = commands.next_similar_publish();
     }
+    Some(())
+}
+
+fn restore_run(
+    queue: &Queue,
+    state: &mut QueueState,
+    run: &LoggedRun<'_>,
+) -> Result<(), StorageError> {
+    let LoggedRun { batch, meta, .. } = *run;
+    let expiration = meta.expires_at.map(|at| at.since(meta.published_at));
+    let reads_attributes = queue.reads_attributes(state, meta);
+    for (LoggedMessage { blob, at, len }, id) in run.messages.iter().zip(run.first_id.0..) {
+        let read = reads_attributes.then(|| Queue::attributes_of(state, meta, blob));
+        let ttl_start = read
+            .as_ref()
+            .map_or(meta.published_at, |read| read.ttl_start(meta));
+        // Load up to and including this id: if the message was paged out, it is in a segment too.
+        state.load_below(id + 1)?;
+        let (id, bytes) = (EntryId(id), queue.logical_bytes(blob.lengths()));
+        let load = Load::of(bytes, u64::from(*len));
+        queue.record_stored_arrivals(state, meta.published_at, load);
+        if id == run.first_id {
+            state.record_arrival_time(id, meta.published_at);
+        }
+        let entry = Entry {
+            id,
+            content: resident(batch, *at, *len),
+            bytes,
+            priority: meta.priority,
+            persistent: meta.persistent,
+            expires_at: state.machine.expiry(ttl_start, expiration),
+            delivery_count: meta.delivery_count,
+            acquired_count: meta.acquired_count,
+        };
+        if state.machine.restore(entry) {
+            state.memory.add_at(batch, *at, *len);
+            state.arrived.add(load);
+        } else {
+            tracing::debug!(queue = %queue.name, entry = id.0, "skipped a message that was already restored");
+        }
+        if let Some(read) = read {
+            state
+                .machine
+                .restore_attributes(id, &read.attributes, meta.published_at);
+        }
+    }
+    Ok(())
 }
 
 /// Replays a logged batch. No queue rule runs, because the batch records decisions that were made
@@ -71,10 +141,11 @@ pub(crate) fn restore_batch(
         position: Some(record.at),
         shared: Box::default(),
     });
-    let commands =
+    let mut commands =
         BatchCommands::of(&record.payload).map_err(|error| unreadable(&error.to_string()))?;
     engine.context.observe_batch(record.index, &record.payload);
     let mut publishes = 0;
+    let mut messages = Vec::new();
     let mut streams = StreamBatch::default();
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
@@ -86,7 +157,7 @@ pub(crate) fn restore_batch(
             cached
         }
     };
-    for command in commands {
+    while let Some(command) = commands.next() {
         match command.map_err(|error| unreadable(&error.to_string()))? {
             BatchCommand::Publish {
                 meta,
@@ -99,8 +170,20 @@ pub(crate) fn restore_batch(
                         .age_index
                         .record(record.stream, record.index, meta.published_at);
                 }
-                let id = entry_id(record.index, publishes);
-                publishes += 1;
+                read_run(
+                    &record.payload,
+                    (blob_at, blob_len),
+                    &mut commands,
+                    &mut messages,
+                )
+                .ok_or_else(|| unreadable("invalid message"))?;
+                let run = LoggedRun {
+                    batch: &batch,
+                    meta: &meta,
+                    first_id: entry_id(record.index, publishes),
+                    messages: &messages,
+                };
+                publishes += messages.len();
                 for target in targets.iter() {
                     let Some(queue) = live(target) else {
                         continue;
@@ -115,44 +198,8 @@ pub(crate) fn restore_batch(
                     if !is_persisted(queue.kind, meta.persistent) {
                         continue;
                     }
-                    let bytes = &batch.bytes[blob_at as usize..][..blob_len as usize];
-                    let blob = Blob::parse(bytes).ok_or_else(|| unreadable("invalid message"))?;
-                    let expiration = meta.expires_at.map(|at| at.since(meta.published_at));
-                    let mut entry = Entry {
-                        id,
-                        content: resident(&batch, blob_at, blob_len),
-                        bytes: queue.logical_bytes(blob.lengths()),
-                        priority: meta.priority,
-                        persistent: meta.persistent,
-                        expires_at: meta.expires_at,
-                        delivery_count: meta.delivery_count,
-                        acquired_count: meta.acquired_count,
-                    };
                     queue
-                        .with_state_unloaded(|state| {
-                            let read = queue
-                                .reads_attributes(state, &meta)
-                                .then(|| Queue::attributes_of(state, &meta, &blob));
-                            let ttl_start = read
-                                .as_ref()
-                                .map_or(meta.published_at, |read| read.ttl_start(&meta));
-                            entry.expires_at = state.machine.expiry(ttl_start, expiration);
-                            // Load up to and including this id: if the message was paged out, it is in
-                            // a segment too.
-                            state.load_below(id.0 + 1)?;
-                            let load = Load::of(entry.bytes, blob_len.into());
-                            queue.record_stored_arrivals(state, meta.published_at, load);
-                            state.record_arrival_time(id, meta.published_at);
-                            restore_entry(&queue, state, entry);
-                            if let Some(read) = read {
-                                state.machine.restore_attributes(
-                                    id,
-                                    &read.attributes,
-                                    meta.published_at,
-                                );
-                            }
-                            Ok::<_, StorageError>(())
-                        })
+                        .with_state_unloaded(|state| restore_run(&queue, state, &run))
                         .transpose()?;
                 }
             }

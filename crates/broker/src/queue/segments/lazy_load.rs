@@ -175,10 +175,16 @@ impl QueueState {
     }
 
     /// Loads the stored messages whose ids are less than `below`.
+    #[inline]
     pub(crate) fn load_below(&mut self, below: u64) -> Result<(), StorageError> {
-        let Some(mut unloaded) = self.unloaded.take() else {
-            return Ok(());
-        };
+        match self.unloaded.take() {
+            Some(unloaded) => self.load_part(unloaded, below),
+            None => Ok(()),
+        }
+    }
+
+    #[inline(never)]
+    fn load_part(&mut self, mut unloaded: Box<Unloaded>, below: u64) -> Result<(), StorageError> {
         let taken = self.load_segments(&mut unloaded, below, usize::MAX);
         if taken.is_ok() {
             self.restore_records_below(&mut unloaded, below);
