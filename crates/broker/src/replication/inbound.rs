@@ -5,6 +5,7 @@ use std::sync::Arc;
 use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
 use cluster::{Capability, NodeId, PeerStatus, Service};
+use smallvec::SmallVec;
 
 use super::Replication;
 use super::protocol::delivery::Delivery;
@@ -21,13 +22,17 @@ use crate::replication::proxy::remote_channel::resume_remote_channel_consumer;
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
         let mut rest = &message[..];
+        let mut deliveries = SmallVec::<[Delivery<'_>; 8]>::new();
         while let Some((delivery, after)) = Delivery::read(&message, rest) {
+            deliveries.push(delivery);
+            rest = after;
+        }
+        if !deliveries.is_empty() {
             self.context().activity.record();
-            self.proxy.on_remote_delivery(self, from, delivery);
-            if after.is_empty() {
+            self.proxy.on_remote_deliveries(self, from, &deliveries);
+            if rest.is_empty() {
                 return;
             }
-            rest = after;
         }
         match protocol::decode(rest) {
             Some(message) => self.dispatch_message(from, message),
@@ -160,7 +165,7 @@ impl Replication {
                     redelivered,
                     message,
                 };
-                self.proxy.on_remote_delivery(self, from, delivery);
+                self.proxy.on_remote_deliveries(self, from, &[delivery]);
             }
             Wire::DeliveredBytes(total) => self.proxy.on_delivered_bytes(self, from, total),
             Wire::DeliveryLimit(limit) => self

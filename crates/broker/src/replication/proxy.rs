@@ -4,6 +4,7 @@
 //! [`Proxy`] owns the state, and the modules add their methods to it.
 
 mod capacity;
+mod close;
 pub(crate) mod consumer;
 mod current_counts;
 mod delivery_credit;
@@ -29,6 +30,7 @@ use super::Replication;
 #[derive(Default)]
 pub(crate) struct Proxy {
     attachments: registry::Attachments,
+    reattaches: close::Reattaches,
     receipts: receipts::Receipts,
     delivery_credit: delivery_credit::DeliveryCredit,
     held_batches: held_batches::HeldBatches,

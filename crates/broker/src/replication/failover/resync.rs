@@ -452,7 +452,7 @@ impl Failover {
         for channel in local_channels(replication.context()) {
             let deliveries = channel.deliveries.lock();
             if !deliveries.open {
-                // Its requeues are in the settlement buffer.
+                // Its requeues are replayed from the settlement buffer (`proxy::close`).
                 continue;
             }
             let mut loose: BTreeMap<QueueId, Vec<EntryId>> = BTreeMap::new();

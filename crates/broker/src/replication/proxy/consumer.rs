@@ -4,6 +4,7 @@
 //! that is. When the leader changes or the session with it ends, the consumer is attached again
 //! together with its unacknowledged deliveries, so that its acks stay valid (`reattach`).
 
+mod deliver;
 mod prefetch;
 mod reattach;
 
@@ -23,16 +24,12 @@ use super::Proxy;
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
-use crate::client::outbox::{OUTBOX_HIGH_WATER, Outgoing};
-use crate::client::trace::TraceCopy;
-use crate::engine::firehose;
+use crate::client::outbox::OUTBOX_HIGH_WATER;
 use crate::queue::{AttachKind, Deferred, Queue};
 use crate::replication::Replication;
-use crate::replication::protocol::delivery::Delivery;
 use crate::replication::protocol::{AttachRequest, Call, Wire, WireCause};
 use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::{CallError, Leader};
-use crate::stats::traffic::QueueTraffic;
 
 /// When a connection's outbox holds this many bytes, all of its remote consumers are paused at
 /// once, instead of each after its own next deliveries.
@@ -53,7 +50,7 @@ pub(crate) struct Attachment {
     /// The node that the consumer is attached to, if any.
     attached_to: Option<NodeId>,
     /// Whether an attach is in progress.
-    pub(super) is_attaching: bool,
+    is_attaching: bool,
     /// A node that dropped its consumers while the attach was in progress. An attach that ends at
     /// that node is void.
     invalidated_by: Option<NodeId>,
@@ -487,138 +484,6 @@ impl Proxy {
                     channel_id: channel,
                     cause: WireCause::of(cause),
                 },
-            );
-        }
-    }
-
-    /// Removes a closing channel's attachments to a queue. Its unsent settlements are replayed to
-    /// the leader, so that those messages are not requeued with the channel's other deliveries.
-    pub(in crate::replication) fn forget_channel(
-        &self,
-        replication: &Replication,
-        queue: &Queue,
-        channel: ChannelId,
-    ) {
-        self.flush_receipts(replication);
-        replication
-            .context()
-            .redeliveries
-            .forget_channel(queue.id, channel);
-        let mut is_attaching = false;
-        for consumer in self.attachments.of_queue(queue.id, channel..=channel) {
-            let attachment = self.attachments.remove(consumer);
-            is_attaching |= attachment.is_some_and(|own| own.is_attaching);
-        }
-        let unsent = self.unsent_settlements.take_of(queue.id, channel);
-        if unsent.is_empty() {
-            return;
-        }
-        // An attach in progress gives the messages to the channel again, so its close requeues them.
-        if !is_attaching {
-            for settle in &unsent {
-                self.buffer_if_requeue(replication, queue, settle, None);
-            }
-        }
-        if let Some(group) = queue.driver.group()
-            && let Some(leader) = replication.failover.group_leader(replication, group)
-        {
-            replication
-                .failover
-                .replay_settlements(replication, group, leader);
-        }
-    }
-
-    /// Handles a delivery from another node for a consumer of this node.
-    pub(in crate::replication) fn on_remote_delivery(
-        &self,
-        replication: &Replication,
-        from: NodeId,
-        delivery: Delivery<'_>,
-    ) {
-        let (consumer, entry) = (ConsumerId(delivery.consumer), EntryId(delivery.entry));
-        let (redelivered, message) = (delivery.redelivered, delivery.message);
-        let Some((channel, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
-            (
-                own.channel.clone(),
-                own.queue.clone(),
-                own.consumer.tag.clone(),
-                own.consumer.no_ack,
-            )
-        }) else {
-            return;
-        };
-        let is_settled = no_ack && !self.uses_receipts(replication, from);
-        let mut deliveries = channel.deliveries.lock();
-        // Check under the deliveries lock, which a reattach also takes to collect the consumer's
-        // unacknowledged deliveries.
-        let own = self.attachments.get(&consumer);
-        let is_paused = own
-            .as_ref()
-            .is_some_and(|own| own.paused.contains(Pause::WINDOW));
-        let counts = own.is_some_and(|own| own.accepts_from(from, is_settled));
-        if !counts || !deliveries.open {
-            return;
-        }
-        deliveries.record_queue(queue.id, |id| replication.context().has_queue(id));
-        let mut traffic = QueueTraffic::default();
-        traffic.delivered(no_ack, redelivered);
-        deliveries.stats.add(queue.id, traffic);
-        let delivery_tag = if no_ack {
-            deliveries.unacked.next_tag().0
-        } else {
-            deliveries.unacked.push(queue.id, entry, Some(consumer)).0
-        };
-        deliveries.update_quotas();
-        if redelivered && !no_ack {
-            replication.context().redeliveries.record_remote(
-                &queue,
-                channel.id,
-                entry,
-                message.properties,
-            );
-        }
-        let deliver = Outgoing::Deliver {
-            consumer_tag: tag.as_str(),
-            delivery_tag,
-            redelivered,
-            message,
-        };
-        if is_settled {
-            replication.failover.record_no_ack_deliveries(
-                replication,
-                &queue,
-                &[entry],
-                Some(from),
-            );
-        } else if no_ack {
-            self.receipts.add(&queue, channel.id, entry);
-        }
-        let outbox = &channel.connection.options.outbox;
-        let waiting = outbox.push(channel.number, &[deliver]);
-        drop(deliveries);
-        channel.connection.after_push(waiting);
-        if replication.context().firehose.is_tracing(&queue.vhost) {
-            let name = queue.name.as_str();
-            let copy = TraceCopy::delivered(
-                &replication.context().firehose,
-                &channel,
-                &message,
-                name,
-                redelivered,
-            );
-            firehose::publish(&replication.engine, &queue.vhost, copy);
-        }
-        if !no_ack {
-            replication
-                .engine
-                .check_quota_after_remote_delivery(&queue, &channel, consumer);
-        }
-        if waiting > OUTBOX_HIGH_WATER && !is_paused {
-            self.pause_for_full_outbox(
-                replication,
-                &channel.connection,
-                (queue, consumer),
-                waiting,
             );
         }
     }

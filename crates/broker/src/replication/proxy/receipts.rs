@@ -27,13 +27,18 @@ pub(in crate::replication) struct Receipts {
 
 impl Receipts {
     /// Call under the channel's lock of deliveries.
-    pub(super) fn add(&self, queue: &Arc<Queue>, channel: ChannelId, entry: EntryId) {
+    pub(super) fn add(
+        &self,
+        queue: &Arc<Queue>,
+        channel: ChannelId,
+        delivered: impl Iterator<Item = EntryId>,
+    ) {
         let mut pending = self.pending.lock();
         match pending.last_mut() {
             Some((last, own, entries)) if (last.id, *own) == (queue.id, channel) => {
-                entries.push(entry)
+                entries.extend(delivered)
             }
-            _ => pending.push((queue.clone(), channel, vec![entry])),
+            _ => pending.push((queue.clone(), channel, delivered.collect())),
         }
         self.has_pending.store(true, Ordering::Release);
     }

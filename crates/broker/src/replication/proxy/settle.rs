@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, EntryId, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, EntryId, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
 
@@ -22,10 +22,10 @@ pub(in crate::replication) struct UnsentSettlements(Mutex<Vec<UnsentSettlement>>
 
 pub(in crate::replication) struct UnsentSettlement {
     pub(in crate::replication) queue: QueueId,
-    channel: ChannelId,
-    entries: Vec<EntryId>,
+    pub(super) channel: ChannelId,
+    pub(super) entries: Vec<EntryId>,
     /// For a requeue to a replicated queue, the acquired count of each entry. Otherwise empty.
-    acquired_counts: Vec<u32>,
+    pub(super) acquired_counts: Vec<u32>,
     pub(in crate::replication) how: Settlement,
 }
 
@@ -61,7 +61,12 @@ impl UnsentSettlements {
 
 impl Attachments {
     /// Returns whether all consumers that the channel has on the queue are attached to `node`.
-    fn is_channel_attached_to(&self, node: NodeId, queue: &Queue, channel: ChannelId) -> bool {
+    pub(super) fn is_channel_attached_to(
+        &self,
+        node: NodeId,
+        queue: &Queue,
+        channel: ChannelId,
+    ) -> bool {
         let consumers = self.of_queue(queue.id, channel..=channel);
         let mut own = consumers.iter().filter_map(|consumer| self.get(consumer));
         own.all(|own| own.is_attached_to(node))
@@ -197,36 +202,6 @@ impl Proxy {
                 .failover
                 .push_requeue(queue, deliveries, settle.how, leader);
         }
-    }
-
-    /// Buffers the requeue of what a closing channel holds. The leader may be dead, and its successor
-    /// would keep those messages for the clients of the silent node.
-    pub(in crate::replication) fn buffer_close(
-        &self,
-        replication: &Replication,
-        queue: &Queue,
-        channel: ChannelId,
-        held: &[EntryId],
-        cause: ReturnCause,
-    ) {
-        let consumers = self.attachments.of_queue(queue.id, channel..=channel);
-        let mut attachments = consumers.iter().filter_map(|id| self.attachments.get(id));
-        // An attach in progress gives the messages to the channel again, so its close requeues them.
-        if attachments.any(|own| own.is_attaching) {
-            return;
-        }
-        let failover = &replication.failover;
-        let group = queue.driver.group();
-        let leader = group.and_then(|group| failover.group_leader(replication, group));
-        // Only a leader that knows of the deliveries requeues them at the close.
-        let informed = leader.filter(|node| {
-            self.attachments
-                .is_channel_attached_to(*node, queue, channel)
-        });
-        let redeliveries = &replication.context().redeliveries;
-        let acquired_counts = redeliveries.take(queue.id, channel, held);
-        let how = Settlement::Requeue(cause);
-        failover.push_requeue(queue, (held, &acquired_counts), how, informed);
     }
 
     pub(super) fn send_unsent_settlements(&self, replication: &Replication) {

@@ -109,16 +109,8 @@ impl Proxy {
         }) else {
             return;
         };
-        let mut held: Vec<EntryId> = {
-            let deliveries = channel.deliveries.lock();
-            deliveries
-                .outstanding()
-                .filter(|own| own.queue == queue.id && own.consumer == Some(id))
-                .map(|own| own.entry)
-                .collect()
-        };
-        self.flush_receipts(replication);
-        held.extend(self.unsent_settlements.entries_of(queue.id, channel.id));
+        self.reattaches.begin(queue.id, channel.id);
+        let held = self.held_by(replication, &channel, queue.id, id);
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
         let paused_consumer = Consumer {
@@ -185,11 +177,36 @@ impl Proxy {
         if !is_wanted {
             self.undo_attach(replication, &queue, &channel, id, at);
         }
+        self.end_reattach(replication, &queue, channel.id);
         if let Some(at) = at {
             tracing::info!(queue = %queue.name, consumer = id.0, at = at.0, held = held.len(),
                 "reattached a consumer to its queue's leader");
         }
         replication.failover.respond_to_resyncs(replication);
+    }
+
+    /// Returns the deliveries that a leader must count as the consumer's. A closed channel has none,
+    /// because their requeue may have been replayed.
+    fn held_by(
+        &self,
+        replication: &Replication,
+        channel: &ChannelState,
+        queue: QueueId,
+        consumer: ConsumerId,
+    ) -> Vec<EntryId> {
+        let deliveries = channel.deliveries.lock();
+        if !deliveries.open {
+            return Vec::new();
+        }
+        let mut held: Vec<EntryId> = deliveries
+            .outstanding()
+            .filter(|own| own.queue == queue && own.consumer == Some(consumer))
+            .map(|own| own.entry)
+            .collect();
+        drop(deliveries);
+        self.flush_receipts(replication);
+        held.extend(self.unsent_settlements.entries_of(queue, channel.id));
+        held
     }
 
     /// Sends the leader the pause reasons that differ from those that the consumer was

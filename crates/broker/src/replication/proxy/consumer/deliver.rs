@@ -1,0 +1,134 @@
+//! Passes the deliveries of another node to this node's consumers.
+
+use broker_core::queue::{ConsumerId, EntryId, Pause};
+use cluster::NodeId;
+use smallvec::SmallVec;
+
+use crate::client::channel_state::ChannelState;
+use crate::client::outbox::{OUTBOX_HIGH_WATER, Outgoing};
+use crate::client::trace::TraceCopy;
+use crate::engine::firehose;
+use crate::queue::Queue;
+use crate::replication::Replication;
+use crate::replication::protocol::delivery::Delivery;
+use crate::replication::proxy::Proxy;
+use crate::stats::traffic::QueueTraffic;
+
+impl Proxy {
+    /// Handles deliveries from another node, in order. Consecutive ones for one consumer take each lock
+    /// once.
+    pub(in crate::replication) fn on_remote_deliveries(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        deliveries: &[Delivery<'_>],
+    ) {
+        for run in deliveries.chunk_by(|one, next| one.consumer == next.consumer) {
+            self.deliver_run(replication, from, ConsumerId(run[0].consumer), run);
+        }
+    }
+
+    fn deliver_run(
+        &self,
+        replication: &Replication,
+        from: NodeId,
+        consumer: ConsumerId,
+        run: &[Delivery<'_>],
+    ) {
+        let context = replication.context();
+        let Some((channel, queue, tag, no_ack)) = self.attachments.get(&consumer).map(|own| {
+            (
+                own.channel.clone(),
+                own.queue.clone(),
+                own.consumer.tag.clone(),
+                own.consumer.no_ack,
+            )
+        }) else {
+            return;
+        };
+        let is_settled = no_ack && !self.uses_receipts(replication, from);
+        let mut deliveries = channel.deliveries.lock();
+        // Check under the deliveries lock, which a reattach also takes to collect the consumer's
+        // unacknowledged deliveries.
+        let own = self.attachments.get(&consumer);
+        let is_paused = own
+            .as_ref()
+            .is_some_and(|own| own.paused.contains(Pause::WINDOW));
+        let is_accepted = own.is_some_and(|own| own.accepts_from(from, is_settled));
+        if !is_accepted || !deliveries.open {
+            return;
+        }
+        deliveries.record_queue(queue.id, |id| context.has_queue(id));
+        let mut traffic = QueueTraffic::default();
+        let mut frames = SmallVec::<[Outgoing<'_>; 8]>::with_capacity(run.len());
+        for &Delivery {
+            entry,
+            redelivered,
+            message,
+            ..
+        } in run
+        {
+            let entry = EntryId(entry);
+            traffic.delivered(no_ack, redelivered);
+            let delivery_tag = if no_ack {
+                deliveries.unacked.next_tag().0
+            } else {
+                deliveries.unacked.push(queue.id, entry, Some(consumer)).0
+            };
+            if redelivered && !no_ack {
+                let redeliveries = &context.redeliveries;
+                redeliveries.record_remote(&queue, channel.id, entry, message.properties);
+            }
+            frames.push(Outgoing::Deliver {
+                consumer_tag: tag.as_str(),
+                delivery_tag,
+                redelivered,
+                message,
+            });
+        }
+        deliveries.stats.add(queue.id, traffic);
+        deliveries.update_quotas();
+        let entries = run.iter().map(|delivery| EntryId(delivery.entry));
+        if is_settled {
+            let (failover, entries) = (&replication.failover, Vec::from_iter(entries));
+            failover.record_no_ack_deliveries(replication, &queue, &entries, Some(from));
+        } else if no_ack {
+            self.receipts.add(&queue, channel.id, entries);
+        }
+        let outbox = &channel.connection.options.outbox;
+        let waiting = outbox.push(channel.number, &frames);
+        drop(deliveries);
+        channel.connection.after_push(waiting);
+        if context.firehose.is_tracing(&queue.vhost) {
+            trace(replication, &queue, &channel, run);
+        }
+        if !no_ack {
+            replication
+                .engine
+                .check_quota_after_remote_delivery(&queue, &channel, consumer);
+        }
+        if waiting > OUTBOX_HIGH_WATER && !is_paused {
+            self.pause_for_full_outbox(
+                replication,
+                &channel.connection,
+                (queue, consumer),
+                waiting,
+            );
+        }
+    }
+}
+
+/// Publishes a firehose copy of each delivery.
+#[cold]
+fn trace(replication: &Replication, queue: &Queue, channel: &ChannelState, run: &[Delivery<'_>]) {
+    for delivery in run {
+        let copy = TraceCopy::delivered(
+            &replication.context().firehose,
+            channel,
+            &delivery.message,
+            queue.name.as_str(),
+            delivery.redelivered,
+        );
+        firehose::publish(&replication.engine, &queue.vhost, copy);
+    }
+}
