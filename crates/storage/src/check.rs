@@ -10,6 +10,7 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::checkpoint::{self, Checkpoint};
+use crate::crc::crc32c;
 use crate::damage::{Damage, FileCheck};
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
@@ -328,7 +329,7 @@ pub(crate) fn trailer_of(bytes: &[u8]) -> Option<Trailer> {
 pub(crate) fn intact_footer(bytes: &[u8]) -> Option<(SegmentKind, Vec<FooterEntry>)> {
     let trailer = trailer_of(bytes)?;
     let mut table = &bytes[trailer.entries_offset as usize..][..trailer.table_bytes() as usize];
-    let crc = crc32c::crc32c(table);
+    let crc = crc32c(table);
     let entries = std::iter::from_fn(|| format::decode_entry(&mut table));
     let entries = Vec::from_iter(entries.take(trailer.items as usize));
     let item_bytes: u64 = entries.iter().map(|entry| u64::from(entry.len)).sum();

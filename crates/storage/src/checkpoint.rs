@@ -37,6 +37,7 @@ use self::appendix::Appendices;
 pub use self::appendix::AppendixUpdate;
 pub(crate) use self::format::correct_file;
 use self::format::{BlobLocation, CheckpointEntry, FILE_HEADER_BYTES, SetReader, SetWriter};
+use crate::crc::crc32c;
 use crate::disk::{Disk, DiskFile, read_full_at, remove_if_exists, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::location::{FileId, LogStreamId, StoreId};
@@ -547,7 +548,7 @@ fn read_bytes(file: &dyn DiskFile, path: &Path, offset: u64, len: u64) -> Result
 }
 
 fn check_blob(blob: Bytes, path: &Path, location: &BlobLocation) -> Result<Bytes> {
-    if blob.len() != location.len as usize || crc32c::crc32c(&blob) != location.crc {
+    if blob.len() != location.len as usize || crc32c(&blob) != location.crc {
         let (path, offset) = (path.to_path_buf(), location.offset);
         return Err(StorageError::Corrupt {
             path,

@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use crate::crc::crc32c;
+
 const POLYNOMIAL: u32 = 0x82F6_3B78;
 
 /// Tries each bit of a header until the bytes are valid. Returns whether they are valid afterwards.
@@ -27,7 +29,7 @@ pub(crate) fn correct_header(
 
 /// Flips the one bit that gives the bytes this checksum. Returns whether there is such a bit.
 pub(crate) fn correct_body(bytes: &mut [u8], crc: u32, bytes_max: usize) -> bool {
-    let difference = crc32c::crc32c(bytes) ^ crc;
+    let difference = crc32c(bytes) ^ crc;
     if difference == 0 || bytes.len() > bytes_max {
         return false;
     }
@@ -50,7 +52,7 @@ mod tests {
     #[test]
     fn one_bit_is_corrected_and_two_are_not() {
         let whole = *b"declare orders";
-        let crc = crc32c::crc32c(&whole);
+        let crc = crc32c(&whole);
         for bit in 0..whole.len() * 8 {
             let mut once = whole;
             flip(&mut once, bit);

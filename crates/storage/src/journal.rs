@@ -32,6 +32,7 @@ use self::append_queue::{AppendQueue, PendingAppend, PendingRecord, Priority};
 use self::pool::Pool;
 use self::writer::JournalWriter;
 pub(crate) use self::writer::write_end;
+use crate::crc::crc32c_append;
 use crate::error::{AppendError, Poisoned, StorageError, catch_panic};
 use crate::location::LogStreamId;
 use crate::manifest::Manifest;
@@ -79,7 +80,7 @@ impl Payload {
             return *crc;
         }
         let parts = self.parts().iter();
-        parts.fold(0, |crc, part| crc32c::crc32c_append(crc, part))
+        parts.fold(0, |crc, part| crc32c_append(crc, part))
     }
 }
 

@@ -24,6 +24,7 @@
 //! Records, items and checkpoints are opaque bytes here. This crate must not depend on AMQP, queues
 //! or Raft.
 
+mod crc;
 mod error;
 mod location;
 mod loss;
@@ -61,6 +62,7 @@ mod segment;
 mod storage;
 mod verify;
 
+pub use crc::{crc32c, crc32c_append};
 pub use error::{AppendError, IoOperation, Poisoned, StorageError, is_media_error};
 pub use location::{FileId, Location, LogStreamId, Position, StoreId, Tier};
 pub use loss::{Loss, LossKind, LostFile};

@@ -406,7 +406,7 @@ pub(crate) fn with_request_id(batch: Bytes, id: RequestId, term: u64, now: Times
             .map(u64::to_le_bytes)
             .as_flattened(),
     );
-    batch.put_u32_le(crc32c::crc32c(&batch));
+    batch.put_u32_le(storage::crc32c(&batch));
     batch.into()
 }
 
@@ -424,12 +424,12 @@ pub(crate) fn stamp(batch: &[u8], term: u64, now: Timestamp) -> Option<Bytes> {
     let mut stamped = batch.to_vec();
     let (rest, checksum) = stamped.split_last_chunk_mut::<4>()?;
     let end = rest.last_chunk_mut::<{ STAMP_BYTES + TRAILER_BYTES - 4 }>()?;
-    let before = crc32c::crc32c(end);
+    let before = storage::crc32c(end);
     let mut fields = &mut end[8..];
     fields.put_u64_le(term);
     fields.put_u64_le(now.0.wrapping_sub(built_at));
     // A CRC is linear, so the builder's is corrected for these bytes and still covers all others.
-    let corrected = u32::from_le_bytes(*checksum) ^ before ^ crc32c::crc32c(end);
+    let corrected = u32::from_le_bytes(*checksum) ^ before ^ storage::crc32c(end);
     *checksum = corrected.to_le_bytes();
     Some(stamped.into())
 }
@@ -1166,7 +1166,7 @@ mod tests {
         );
         assert_eq!((request_id(&plain), checksum(&plain)), (None, None));
         assert_eq!((sealed[0], request_id(&sealed)), (6, Some(id)));
-        assert_eq!(checksum(&sealed), Some(crc32c::crc32c(&sealed)));
+        assert_eq!(checksum(&sealed), Some(storage::crc32c(&sealed)));
         assert!(
             BatchCommands::of(&sealed)
                 .unwrap()
@@ -1229,11 +1229,11 @@ mod tests {
         let stamped = stamp(&built, 4, Timestamp(400)).unwrap();
         assert_eq!(read(&stamped), (300, 1_300, 0, None));
         assert_eq!(request_id(&stamped), Some(id));
-        assert_eq!(checksum(&stamped), Some(crc32c::crc32c(&stamped)));
+        assert_eq!(checksum(&stamped), Some(storage::crc32c(&stamped)));
         let mut damaged = built.to_vec();
         damaged[3] ^= 1;
         let stamped = stamp(&damaged, 4, Timestamp(400)).unwrap();
-        assert_ne!(checksum(&stamped), Some(crc32c::crc32c(&stamped)));
+        assert_ne!(checksum(&stamped), Some(storage::crc32c(&stamped)));
     }
 
     #[test]

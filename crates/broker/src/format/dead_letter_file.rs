@@ -48,7 +48,7 @@ pub(crate) fn write_end(out: &mut dyn Write) -> io::Result<()> {
 }
 
 fn checksum(len: u32, payload: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&len.to_le_bytes()), payload)
+    storage::crc32c_append(storage::crc32c(&len.to_le_bytes()), payload)
 }
 
 /// Returns whether a read has failed because of the file's contents.

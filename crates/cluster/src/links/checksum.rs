@@ -17,7 +17,7 @@ pub fn frame_prefix<'a>(
     length: u32,
     parts: impl IntoIterator<Item = &'a [u8]>,
 ) -> [u8; PREFIX_BYTES] {
-    let crc = parts.into_iter().fold(0, crc32c::crc32c_append);
+    let crc = parts.into_iter().fold(0, storage::crc32c_append);
     let mut prefix = [0; PREFIX_BYTES];
     prefix.copy_from_slice([length, !length, crc].map(u32::to_le_bytes).as_flattened());
     prefix
@@ -42,7 +42,9 @@ pub(super) fn read_length(prefix: &[u8]) -> Result<u32, LinkError> {
 /// Fails if the prefix has a checksum that is not that of the bytes.
 pub(super) fn verify(prefix: &[u8], bytes: &[u8]) -> Result<(), LinkError> {
     match prefix.as_chunks().0 {
-        [_, _, crc] if u32::from_le_bytes(*crc) != crc32c::crc32c(bytes) => Err(LinkError::Damaged),
+        [_, _, crc] if u32::from_le_bytes(*crc) != storage::crc32c(bytes) => {
+            Err(LinkError::Damaged)
+        }
         _ => Ok(()),
     }
 }

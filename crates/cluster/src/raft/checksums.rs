@@ -26,7 +26,7 @@ pub(super) fn batch_of(entry: &Entry) -> Option<&Bytes> {
 }
 
 fn is_damaged<M: StateMachine>(batch: &[u8]) -> bool {
-    M::checksum(batch).is_some_and(|expected| crc32c::crc32c(batch) != expected)
+    M::checksum(batch).is_some_and(|expected| storage::crc32c(batch) != expected)
 }
 
 impl<M: SnapshotMachine> GroupState<M> {

@@ -56,7 +56,7 @@ fn number(bytes: &[u8], at: usize) -> usize {
 }
 
 fn put_sum(bytes: &mut [u8], at: usize, summed: Range<usize>) {
-    if let Some(sum) = bytes.get(summed).map(crc32c::crc32c)
+    if let Some(sum) = bytes.get(summed).map(storage::crc32c)
         && let Some(field) = bytes.get_mut(at..at + 4)
     {
         field.copy_from_slice(&sum.to_le_bytes());

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 
+use crate::crc::{crc32c, crc32c_append};
 use crate::disk::{DiskFile, read_full_at, write_all_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::flipped_bit::{correct_body, correct_header};
@@ -78,13 +79,13 @@ pub(super) fn encode_file_header() -> Vec<u8> {
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&FORMAT.to_le_bytes());
     out.extend_from_slice(&[0; 2]);
-    out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+    out.extend_from_slice(&crc32c(&out).to_le_bytes());
     out
 }
 
 fn has_file_header(bytes: &[u8]) -> bool {
     bytes.split_at_checked(12).is_some_and(|(summed, crc)| {
-        summed.starts_with(&MAGIC) && crc.starts_with(&crc32c::crc32c(summed).to_le_bytes())
+        summed.starts_with(&MAGIC) && crc.starts_with(&crc32c(summed).to_le_bytes())
     })
 }
 
@@ -169,7 +170,7 @@ impl<'a> SetWriter<'a> {
             covered,
             offset,
             len,
-            crc: crc32c::crc32c(blob),
+            crc: crc32c(blob),
         })
     }
 
@@ -224,7 +225,7 @@ impl<'a> SetWriter<'a> {
         header.extend_from_slice(&self.offset.to_le_bytes());
         header.extend_from_slice(&self.set_start.to_le_bytes());
         let (crc, summed) = header.split_at_mut(4);
-        let sum = crc32c::crc32c_append(crc32c::crc32c(summed), &self.body);
+        let sum = crc32c_append(crc32c(summed), &self.body);
         crc.copy_from_slice(&sum.to_le_bytes());
         let end = self.offset + (header.len() + self.body.len()) as u64;
         let next = end.next_multiple_of(ALIGNMENT);
@@ -277,7 +278,7 @@ pub(crate) fn correct_file(bytes: &mut [u8]) {
             (summed.end <= bytes.len()).then_some((summed, header.crc))
         };
         let is_valid = correct_header(bytes, at..at + FRAME_HEADER_BYTES, |bytes| {
-            checksum(bytes).is_some_and(|(summed, crc)| crc32c::crc32c(&bytes[summed]) == crc)
+            checksum(bytes).is_some_and(|(summed, crc)| crc32c(&bytes[summed]) == crc)
         });
         let Some((summed, crc)) = checksum(bytes) else {
             return;
@@ -351,7 +352,7 @@ impl<'a> SetReader<'a> {
             return Ok(None);
         };
         let summed = header.get(4..).unwrap_or_default();
-        let valid = crc32c::crc32c_append(crc32c::crc32c(summed), &body) == fields.crc;
+        let valid = crc32c_append(crc32c(summed), &body) == fields.crc;
         Ok(valid.then(|| (fields, body.into())))
     }
 
@@ -420,7 +421,7 @@ fn parse_entry(rest: &mut &[u8], at: u64) -> Option<CheckpointEntry> {
     let id = rest.try_get_u64_le().ok()?;
     let number = rest.try_get_u64_le().ok()?;
     let blob = rest.get(..len as usize)?;
-    let crc = crc32c::crc32c(blob);
+    let crc = crc32c(blob);
     rest.advance(blob.len());
     let location = BlobLocation {
         covered: number,

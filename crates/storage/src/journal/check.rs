@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::record::{self, JournalFileHeader, RecordHeader};
 use super::scan::{header_within_one_bit, is_within_one_bit};
+use crate::crc::crc32c;
 use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::location::{FileId, LogStreamId};
@@ -86,7 +87,7 @@ fn record_at(bytes: &Bytes, at: u64, id: FileId) -> Option<(RecordHeader, Bytes)
     let start = (at + record::RECORD_HEADER_BYTES) as usize;
     let end = start + header.len as usize;
     let payload = bytes.get(start..end)?;
-    let whole = header.end || crc32c::crc32c(payload) == header.payload_crc;
+    let whole = header.end || crc32c(payload) == header.payload_crc;
     whole.then(|| (header, bytes.slice(start..end)))
 }
 

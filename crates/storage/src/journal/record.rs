@@ -4,6 +4,7 @@
 
 use bytes::Buf;
 
+use crate::crc::crc32c;
 use crate::location::{FileId, LogStreamId};
 use crate::options::RECORD_BYTES_MAX;
 
@@ -52,7 +53,7 @@ pub(crate) fn encode_file_header(file: FileId, capacity: u64) -> [u8; 40] {
     out.extend_from_slice(&[0; 6]);
     out.extend_from_slice(&file.0.to_le_bytes());
     out.extend_from_slice(&capacity.to_le_bytes());
-    out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+    out.extend_from_slice(&crc32c(&out).to_le_bytes());
     out.extend_from_slice(&[0; 4]);
     let mut header = [0; 40];
     header.copy_from_slice(&out);
@@ -66,7 +67,7 @@ pub(crate) fn decode_file_header(bytes: &[u8]) -> JournalFileHeader {
 fn parse_file_header(bytes: &[u8]) -> Option<JournalFileHeader> {
     let summed = bytes.get(..32)?;
     let crc = bytes.get(32..36)?.try_get_u32_le().ok()?;
-    if !summed.starts_with(&MAGIC) || crc32c::crc32c(summed) != crc {
+    if !summed.starts_with(&MAGIC) || crc32c(summed) != crc {
         return None;
     }
     let mut fields = summed.get(8..)?;
@@ -92,7 +93,7 @@ pub(crate) fn encode_record_header(out: &mut Vec<u8>, file: FileId, header: &Rec
     out.extend_from_slice(&header.index.to_le_bytes());
     out.extend_from_slice(&header.stream.0.to_le_bytes());
     out.extend_from_slice(&header.synced.to_le_bytes());
-    let crc = crc32c::crc32c(out.get(start + 4..).unwrap_or_default());
+    let crc = crc32c(out.get(start + 4..).unwrap_or_default());
     if let Some(field) = out.get_mut(start..start + 4) {
         field.copy_from_slice(&crc.to_le_bytes());
     }
@@ -107,7 +108,7 @@ pub(crate) fn decode_record_header(bytes: &[u8], file: FileId) -> Option<RecordH
     }
     let mut fields = bytes;
     let crc = fields.try_get_u32_le().ok()?;
-    if crc32c::crc32c(fields) != crc {
+    if crc32c(fields) != crc {
         return None;
     }
     let payload_crc = fields.try_get_u32_le().ok()?;
@@ -202,7 +203,7 @@ mod tests {
     fn newer_format_is_distinguished_from_damage() {
         let mut header = encode_file_header(FileId(1), 4096);
         header[8] = 2;
-        let crc = crc32c::crc32c(&header[..32]);
+        let crc = crc32c(&header[..32]);
         header[32..36].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(
             decode_file_header(&header),

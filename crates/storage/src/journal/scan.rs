@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::record::{self, JournalFileHeader, RecordHeader};
 use super::sparse_index::SparseIndex;
+use crate::crc::crc32c;
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{IoContext, Result, StorageError};
 use crate::flipped_bit::{correct_body, correct_header};
@@ -80,8 +81,7 @@ pub(super) fn header_within_one_bit(bytes: &[u8], id: FileId) -> Option<RecordHe
 
 /// Returns whether a payload has this checksum, apart from at most one flipped bit.
 pub(super) fn is_within_one_bit(payload: &[u8], crc: u32) -> bool {
-    crc32c::crc32c(payload) == crc
-        || correct_body(&mut payload.to_vec(), crc, FLIPPED_PAYLOAD_BYTES_MAX)
+    crc32c(payload) == crc || correct_body(&mut payload.to_vec(), crc, FLIPPED_PAYLOAD_BYTES_MAX)
 }
 
 /// Whether a file is the newest one. Only that one can have a torn tail, because a file is synced
@@ -232,7 +232,7 @@ impl<'a> Scanner<'a> {
     fn payload(&mut self, start: u64, header: &RecordHeader) -> Result<Option<Bytes>> {
         let offset = start + record::RECORD_HEADER_BYTES;
         let bytes = self.read(offset, u64::from(header.len))?;
-        let valid = bytes.filter(|bytes| crc32c::crc32c(bytes) == header.payload_crc);
+        let valid = bytes.filter(|bytes| crc32c(bytes) == header.payload_crc);
         // Copy the payload, so that a record kept for one long-lived item pins no other memory.
         Ok(valid.map(Bytes::copy_from_slice))
     }

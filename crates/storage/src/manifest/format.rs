@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut};
 
+use crate::crc::crc32c;
 use crate::location::{FileId, StoreId};
 use crate::options::COUNTER_MAX;
 
@@ -74,7 +75,7 @@ pub(super) fn encode(generation: u64, listing: &Listing) -> Vec<u8> {
         out.put_u32_le(segment.fingerprint);
         out.put_u64_le(segment.bytes);
     }
-    let checksum = crc32c::crc32c(&out);
+    let checksum = crc32c(&out);
     out.put_u32_le(checksum);
     out
 }
@@ -88,7 +89,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Decoded> {
     let summed_bytes = header.try_get_u32_le().ok()? as usize;
     let (summed, mut checksum) = bytes.split_at_checked(summed_bytes)?;
     let mut fields = summed.get(16..)?;
-    if checksum.try_get_u32_le().ok()? != crc32c::crc32c(summed) {
+    if checksum.try_get_u32_le().ok()? != crc32c(summed) {
         return None;
     }
     if format > FORMAT {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::check::{intact_footer, trailer_of, walk_segment};
+use crate::crc::crc32c;
 use crate::damage::FileCheck;
 use crate::disk::BLOCK_BYTES;
 use crate::error::Result;
@@ -29,7 +30,7 @@ pub(crate) fn encode_journal_file(id: FileId, records: &[(LogStreamId, u64, Byte
             stream,
             index,
             len: payload.len() as u32,
-            payload_crc: crc32c::crc32c(payload),
+            payload_crc: crc32c(payload),
             synced: new.len() as u32,
             end,
         };

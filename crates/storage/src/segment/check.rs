@@ -6,6 +6,7 @@ use super::format::{self, FooterEntry, SegmentHeader, SegmentKind};
 use super::open_files::SegmentKey;
 use super::reader::{ADOPTED_FOOTER, entry_of};
 use super::records::{self, RecordRanges};
+use crate::crc::crc32c;
 use crate::damage::FileCheck;
 use crate::error::{Result, StorageError};
 use crate::flipped_bit::{correct_body, correct_header};
@@ -193,6 +194,6 @@ fn has_whole_footer(bytes: &Bytes) -> bool {
         .and_then(|trailer| format::decode_trailer(trailer, bytes.len() as u64));
     trailer.is_some_and(|trailer| {
         let table = bytes.get(trailer.entries_offset as usize..trailer_at);
-        table.is_some_and(|table| crc32c::crc32c(table) == trailer.entries_crc)
+        table.is_some_and(|table| crc32c(table) == trailer.entries_crc)
     })
 }

@@ -4,6 +4,7 @@
 
 use bytes::Buf;
 
+use crate::crc::crc32c;
 use crate::journal::sparse_index::SparseIndex;
 use crate::location::{FileId, StoreId};
 
@@ -140,7 +141,7 @@ fn encode_header(kind: SegmentKind, (store, segment): (StoreId, u32), items: u32
     out.extend_from_slice(&segment.to_le_bytes());
     out.extend_from_slice(&store.0.to_le_bytes());
     out.extend_from_slice(&items.to_le_bytes());
-    out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+    out.extend_from_slice(&crc32c(&out).to_le_bytes());
     out
 }
 
@@ -152,7 +153,7 @@ fn parse_file_header(bytes: &[u8]) -> Option<SegmentHeader> {
     let (summed, mut crc) = bytes
         .get(..FILE_HEADER_BYTES as usize)?
         .split_at_checked(28)?;
-    if !summed.starts_with(&MAGIC) || crc.try_get_u32_le().ok()? != crc32c::crc32c(summed) {
+    if !summed.starts_with(&MAGIC) || crc.try_get_u32_le().ok()? != crc32c(summed) {
         return None;
     }
     let mut fields = summed.get(8..)?;
@@ -190,7 +191,7 @@ pub(crate) fn encode_item(
     out.extend_from_slice(&synced.to_le_bytes());
     out.extend_from_slice(&ITEM_MARK.to_le_bytes());
     parts.iter().for_each(|part| out.extend_from_slice(part));
-    let crc = crc32c::crc32c(out.get(start + 4..).unwrap_or_default());
+    let crc = crc32c(out.get(start + 4..).unwrap_or_default());
     if let Some(field) = out.get_mut(start..start + 4) {
         field.copy_from_slice(&crc.to_le_bytes());
     }
@@ -224,7 +225,7 @@ pub(crate) fn item_range(frame: &[u8]) -> Option<std::ops::Range<usize>> {
     let header = decode_item_header(frame)?;
     let range = ITEM_HEADER_BYTES as usize..ITEM_HEADER_BYTES as usize + header.len as usize;
     let summed = frame.get(4..range.end)?;
-    (crc32c::crc32c(summed) == header.crc).then_some(range)
+    (crc32c(summed) == header.crc).then_some(range)
 }
 
 /// Returns whether `frame` is one whole item with its padding, apart from the length in its header.
@@ -289,7 +290,7 @@ fn encode_trailer(
     entries_offset: u64,
     sparse_index: u32,
 ) {
-    let entries_crc = crc32c::crc32c(out.get(table..).unwrap_or_default());
+    let entries_crc = crc32c(out.get(table..).unwrap_or_default());
     let item_bytes: u64 = entries.iter().map(|entry| u64::from(entry.len)).sum();
     let start = out.len();
     out.extend_from_slice(&TRAILER_MAGIC);
@@ -298,7 +299,7 @@ fn encode_trailer(
     out.extend_from_slice(&item_bytes.to_le_bytes());
     out.extend_from_slice(&entries_offset.to_le_bytes());
     out.extend_from_slice(&sparse_index.to_le_bytes());
-    let crc = crc32c::crc32c(out.get(start..).unwrap_or_default());
+    let crc = crc32c(out.get(start..).unwrap_or_default());
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
@@ -309,7 +310,7 @@ fn count_u32(count: usize) -> u32 {
 /// Decodes the trailer from the last bytes of a file of length `file_bytes`, if it has a valid one.
 pub(crate) fn decode_trailer(bytes: &[u8], file_bytes: u64) -> Option<Trailer> {
     let (summed, mut crc) = bytes.get(..TRAILER_BYTES as usize)?.split_at_checked(36)?;
-    if !summed.starts_with(&TRAILER_MAGIC) || crc.try_get_u32_le().ok()? != crc32c::crc32c(summed) {
+    if !summed.starts_with(&TRAILER_MAGIC) || crc.try_get_u32_le().ok()? != crc32c(summed) {
         return None;
     }
     let mut fields = summed.get(8..)?;

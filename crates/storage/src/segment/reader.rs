@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::format::{self, FooterEntry, RecordIndex, SegmentHeader, SegmentKind, Trailer};
 use super::open_files::{OpenFiles, SegmentKey};
+use crate::crc::crc32c;
 use crate::disk::{DiskFile, read_full_at};
 use crate::error::{IoContext, IoOperation, Result, StorageError};
 use crate::journal::record;
@@ -141,8 +142,8 @@ impl SegmentFile {
     /// adopted file an invalid table is an error, because it was synced before the file was linked.
     fn load_table(&self, trailer: &Trailer, table: &mut Vec<u8>) -> Result<bool> {
         self.read_into(trailer.entries_offset, trailer.table_bytes(), table)?;
-        let is_whole = table.len() as u64 == trailer.table_bytes()
-            && crc32c::crc32c(table) == trailer.entries_crc;
+        let is_whole =
+            table.len() as u64 == trailer.table_bytes() && crc32c(table) == trailer.entries_crc;
         if !is_whole && trailer.kind() == SegmentKind::Adopted {
             return Err(self.damage(trailer.entries_offset, ADOPTED_FOOTER));
         }

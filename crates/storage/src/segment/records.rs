@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use crate::crc::crc32c;
 use crate::journal::record;
 use crate::location::FileId;
 
@@ -34,7 +35,7 @@ impl RecordRanges {
             if header.end {
                 break;
             }
-            if crc32c::crc32c(held) == header.payload_crc {
+            if crc32c(held) == header.payload_crc {
                 found.join(at, payload);
             }
             at += record::record_bytes(u64::from(header.len)) as usize;
@@ -92,7 +93,7 @@ mod tests {
                 stream: LogStreamId(1),
                 index: 1,
                 len: *len as u32,
-                payload_crc: crc32c::crc32c(&payload),
+                payload_crc: crc32c(&payload),
                 synced: 0,
                 end: false,
             };

@@ -399,7 +399,7 @@ fn a_newer_format_is_refused_by_name() {
     drop(storage);
     disk.damage(FIRST_FILE, |bytes| {
         bytes[8] = 2;
-        let crc = crc32c::crc32c(&bytes[..32]);
+        let crc = storage::crc32c(&bytes[..32]);
         bytes[32..36].copy_from_slice(&crc.to_le_bytes());
     });
     match replay(&disk) {

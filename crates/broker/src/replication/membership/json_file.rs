@@ -19,7 +19,7 @@ struct Versioned {
 }
 
 fn checksum_of(format: u32, contents: &Value) -> u32 {
-    crc32c::crc32c_append(format, contents.to_string().as_bytes())
+    storage::crc32c_append(format, contents.to_string().as_bytes())
 }
 
 /// Reads a file; returns `None` if it does not exist, and `InvalidData` if it is damaged.
