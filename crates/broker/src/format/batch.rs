@@ -940,13 +940,19 @@ pub(crate) fn publishes_max(payload: &[u8]) -> usize {
 
 /// Returns the bytes of the messages in a batch, as `WriteBacklog` counts them.
 pub(crate) fn message_bytes(payload: &[u8]) -> usize {
-    let commands = BatchCommands::of(payload).into_iter().flatten();
-    commands
-        .map(|command| match command {
-            Ok(BatchCommand::Publish { blob_len, .. }) => blob_len as usize,
-            _ => 0,
-        })
-        .sum()
+    let Ok(mut commands) = BatchCommands::of(payload) else {
+        return 0;
+    };
+    let mut bytes = 0;
+    while let Some(command) = commands.next() {
+        if let Ok(BatchCommand::Publish { blob_len, .. }) = command {
+            bytes += blob_len as usize;
+            while let Some((_, len)) = commands.next_similar_publish() {
+                bytes += len as usize;
+            }
+        }
+    }
+    bytes
 }
 
 #[cfg(test)]
