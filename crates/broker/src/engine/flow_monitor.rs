@@ -147,8 +147,10 @@ impl Engine {
             || alarms.uses_percent(super::memory_monitor::NEAR_WATERMARK_PERCENT)
         {
             MemoryLevel::NearAlarm
-        } else {
+        } else if alarms.uses_percent(50) {
             MemoryLevel::Normal
+        } else {
+            MemoryLevel::Low
         };
         if !freed.lock().is_due(now, used, explained, level) {
             return;

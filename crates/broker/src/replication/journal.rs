@@ -9,6 +9,7 @@ use storage::{FileId, LogStreamId, Position, Recovery, ReplayedRecord, StoreId};
 
 use super::Replication;
 use super::membership::identity;
+use crate::base::clock;
 use crate::base::data_dir::{LOG_ENDS, RESTORED};
 use crate::base::error::OpenError;
 use crate::engine::Engine;
@@ -132,6 +133,9 @@ impl Replication {
         for (number, group) in (1..).map(GroupId).zip(self.queue_groups()) {
             group.compact_log(files.flushed_index(stream_of(number)));
         }
+        let (flow, storage) = (&self.context().flow, &self.context().storage);
+        let bytes_max = storage.journal_cap_bytes();
+        flow.trim.lock().record_log_purge(clock::now(), bytes_max);
     }
 }
 

@@ -21,10 +21,14 @@ const INTERVAL_GROWING: Millis = Millis(200);
 const INTERVAL_ALARM_MIN: Millis = Millis(500);
 /// A trim blocks the allocator. During an alarm, the interval is at least its duration times this.
 const ALARM_PAUSE_FACTOR: u64 = 20;
+/// For how long after a purge the logs of the replica groups are expected to grow again.
+const LOG_REUSE_TIME: Millis = Millis(30_000);
 
 /// How close the process is to its watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemoryLevel {
+    /// Below half of it.
+    Low,
     Normal,
     NearAlarm,
     Alarm,
@@ -37,6 +41,8 @@ pub(crate) struct TrimSchedule {
     last_at: Option<Timestamp>,
     /// The memory that messages did not account for after the last trim.
     last_unexplained_bytes: u64,
+    /// When the logs were last purged, and the most memory that they take.
+    log_purge: Option<(Timestamp, u64)>,
 }
 
 impl Default for TrimSchedule {
@@ -46,6 +52,7 @@ impl Default for TrimSchedule {
             alarm_interval: INTERVAL_MIN,
             last_at: None,
             last_unexplained_bytes: 0,
+            log_purge: None,
         }
     }
 }
@@ -60,22 +67,27 @@ impl TrimSchedule {
         explained_bytes: u64,
         level: MemoryLevel,
     ) -> bool {
+        let log_bytes = self
+            .log_purge
+            .filter(|(at, _)| level == MemoryLevel::Low && now.0.abs_diff(at.0) < LOG_REUSE_TIME.0)
+            .map_or(0, |(_, bytes)| bytes);
         let unexplained_bytes = used_bytes.saturating_sub(explained_bytes);
-        let bytes_min = if level != MemoryLevel::Normal {
-            TRIM_BYTES_MIN.min(used_bytes / NEAR_ALARM_DIVISOR)
-        } else {
-            TRIM_BYTES_MIN
+        let bytes_min = match level {
+            MemoryLevel::Low | MemoryLevel::Normal => TRIM_BYTES_MIN,
+            MemoryLevel::NearAlarm | MemoryLevel::Alarm => {
+                TRIM_BYTES_MIN.min(used_bytes / NEAR_ALARM_DIVISOR)
+            }
         };
         let timeout = match level {
             _ if unexplained_bytes >= self.last_unexplained_bytes + bytes_min => INTERVAL_GROWING,
             MemoryLevel::Alarm => self.alarm_interval,
             MemoryLevel::NearAlarm => INTERVAL_MIN,
-            MemoryLevel::Normal => self.interval,
+            MemoryLevel::Low | MemoryLevel::Normal => self.interval,
         };
         let waits = self
             .last_at
             .is_some_and(|last| now.since(last).0 < timeout.0);
-        if waits || unexplained_bytes < bytes_min {
+        if waits || unexplained_bytes < bytes_min.max(log_bytes) {
             return false;
         }
         self.last_at = Some(now);
@@ -83,6 +95,12 @@ impl TrimSchedule {
         self.alarm_interval = INTERVAL_MIN;
         self.last_unexplained_bytes = unexplained_bytes;
         true
+    }
+
+    /// Records that the logs, which take up to `bytes_max`, have been purged. A busy cluster fills them
+    /// again at once, and after a trim that would cost a fault for each page.
+    pub(crate) fn record_log_purge(&mut self, now: Timestamp, bytes_max: u64) {
+        self.log_purge = Some((now, bytes_max));
     }
 
     /// Shortens the interval again, because much memory is being freed that belongs to no message.
@@ -107,7 +125,7 @@ impl TrimSchedule {
 
 #[cfg(test)]
 mod tests {
-    use super::MemoryLevel::{Alarm, NearAlarm, Normal};
+    use super::MemoryLevel::{Alarm, Low, NearAlarm, Normal};
     use super::*;
 
     const MIB: u64 = 1 << 20;
@@ -122,6 +140,19 @@ mod tests {
         assert!(!freed.is_due(at(0), 1_000 * MIB, 950 * MIB, Normal));
         assert!(!freed.is_due(at(1), 60 * MIB, 0, Normal));
         assert!(freed.is_due(at(2), 1_000 * MIB, 100 * MIB, Normal));
+    }
+
+    #[test]
+    fn the_memory_of_purged_logs_is_kept_for_a_while_and_only_far_from_the_watermark() {
+        let is_due = |second, used_mib: u64, level| {
+            let mut freed = TrimSchedule::default();
+            freed.record_log_purge(at(0), 256 * MIB);
+            freed.is_due(at(second), used_mib * MIB, 0, level)
+        };
+        assert!(!is_due(29, 255, Low));
+        assert!(is_due(30, 255, Low));
+        assert!(is_due(29, 256, Low));
+        assert!(is_due(29, 255, Normal));
     }
 
     #[test]
