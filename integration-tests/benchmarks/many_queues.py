@@ -27,9 +27,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import astuple, dataclass
 from pathlib import Path
 
-from benchmark_kit import RETRY_SECONDS, BenchmarkError, command
+from benchmark_kit import BenchmarkError, command
 from benchmark_kit.client import BASIC_CONSUME, Client, RefusedError, connected, subscription
-from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, leader_index, running
+from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, place_leaders, running
 
 # A connection declares one queue at a time, and so does an import of definitions.
 DECLARING_CONNECTIONS = 600
@@ -53,14 +53,6 @@ def queue_names(queues: Sequence[int]) -> list[str]:
 def elections(nodes: Sequence[Node]) -> int:
     """Return the number of elections that were no transfer of the leadership."""
     return sum(node.log.read_text(errors="replace").count("starting an election") for node in nodes)
-
-
-async def move_leaders_to_first_node(nodes: Sequence[Node], queues: Sequence[str]) -> None:
-    target = json.dumps({"node": "rabbit-1@127.0.0.1"})
-    while elsewhere := [queue for queue in queues if await leader_index(nodes[0], queue) != 0]:
-        path = f"/api/queues/quorum/%2F/{elsewhere[0]}/leader"
-        await nodes[0].request("POST", "management", path, target)
-        await asyncio.sleep(RETRY_SECONDS)
 
 
 async def time_delivery(queue: str, publisher: Client, consumer: Client, since: float) -> float:
@@ -218,7 +210,7 @@ class Cluster:
                 await consumer.request(BASIC_CONSUME, subscription(queue))
                 clients.append((queue, publisher, consumer))
             await asyncio.sleep(SETTLING_SECONDS)
-            await move_leaders_to_first_node(nodes, queues)
+            await place_leaders(nodes[0], dict.fromkeys(queues, 0))
             nodes[0].process.kill()
             killed = time.monotonic()
             seconds = await asyncio.gather(*(time_delivery(*each, killed) for each in clients))

@@ -9,7 +9,7 @@ import random
 import re
 import shlex
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
 from . import RETRY_SECONDS, BenchmarkError
@@ -181,3 +181,12 @@ async def leader_index(asked: Node, queue: str, vhost: str = "%2F") -> int:
     found = json.loads(await asked.get("management", f"/api/queues/{vhost}/{queue}"))
     leader = found["node" if found["type"] == "classic" else "leader"]
     return int(re.findall(r"\d+", leader)[0]) - 1
+
+
+async def place_leaders(asked: Node, positions: Mapping[str, int]) -> None:
+    """Make the node at each position the leader of that queue, and so of its replica group."""
+    while wrong := [own for own, at in positions.items() if await leader_index(asked, own) != at]:
+        target = json.dumps({"node": f"rabbit-{positions[wrong[0]] + 1}@127.0.0.1"})
+        path = f"/api/queues/quorum/%2F/{wrong[0]}/leader"
+        await asked.request("POST", "management", path, target)
+        await asyncio.sleep(RETRY_SECONDS)

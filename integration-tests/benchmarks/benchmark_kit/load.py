@@ -18,7 +18,24 @@ async def generate(
 ) -> dict[str, Any]:
     """Spread the connections of a workload over the nodes, and return its report."""
     uris = (f"--uri=amqp://127.0.0.1:{node.listeners['amqp']}" for node in nodes)
-    arguments = ["run", "--json", *uris, *flags.split()]
+    return await run_perf(perf, ["run", "--json", *uris, *flags.split()], may_stall=may_stall)
+
+
+async def run_scenario(
+    perf: str, nodes: Sequence[Node], scenario: str, seconds: float
+) -> dict[str, Any]:
+    """Like `generate`, for a built-in scenario. The report has the CPU time of the nodes."""
+    target = ",uri=".join(
+        f"amqp://127.0.0.1:{node.listeners['amqp']},pid={node.process.pid}" for node in nodes
+    )
+    flags = f"--rounds 1 --pause 0 --time {seconds} --scenario {scenario} --target broker={target}"
+    result = await run_perf(perf, ["compare", "--json", *flags.split()])
+    return dict(result["scenarios"][0]["targets"][0]["rounds"][0]["report"])
+
+
+async def run_perf(
+    perf: str, arguments: Sequence[str], *, may_stall: bool = False
+) -> dict[str, Any]:
     pipe = asyncio.subprocess.PIPE
     load = await asyncio.create_subprocess_exec(perf, *arguments, stdout=pipe, stderr=pipe)
     try:
