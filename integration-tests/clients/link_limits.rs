@@ -4,7 +4,8 @@ use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, expect_soon, own
 use serde_json::json;
 
 use crate::link_waits::{
-    declare_full_queue, define_shovel_with_timeout, expect_arrival, refused_publishes, texts, uri,
+    declare_full_queue, define_shovel_with_timeout, expect_arrival, refused_publishes,
+    restart_shovel, shovel_events, texts, uri,
 };
 
 const STOPPED: &str = "delivery limit of the source";
@@ -47,14 +48,14 @@ fn resuming_a_shovel_too_early_costs_no_delivery() {
         source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 1));
         source.put_all("in", texts(5, 0));
         declare_full_queue(&near);
-        let api = near.http();
+        let (api, events) = (near.http(), shovel_events(&near));
         api.add_shovel("s", &json!({"src-uri": uri(&far), "src-delivery-limit": 1}));
         api.expect_problem(STOPPED);
         api.ok("PUT", "/api/shovels/vhost/%2F/s/resume", None);
         for _ in 0..3 {
             api.expect_problem("refuses messages");
             source.expect_ready("in", 5);
-            api.delete("/api/shovels/vhost/%2F/s/restart");
+            restart_shovel(&near, &events);
         }
         expect_arrival(&near, &texts(5, 0));
     });

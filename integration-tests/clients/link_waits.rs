@@ -50,7 +50,7 @@ fn expect_refusals(broker: &BrokerProcess) {
 }
 
 /// Restarts the shovel, and waits until its next attempt has been refused too.
-fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
+pub(crate) fn restart_shovel(broker: &BrokerProcess, events: &Channel) {
     events.purge("events");
     broker.http().delete("/api/shovels/vhost/%2F/s/restart");
     events.get_soon("events");
@@ -64,7 +64,7 @@ pub(crate) fn refused_publishes(broker: &BrokerProcess) -> u64 {
     broker.metric("sluicemq_link_refused_total")
 }
 
-fn shovel_events(broker: &BrokerProcess) -> Channel {
+pub(crate) fn shovel_events(broker: &BrokerProcess) -> Channel {
     let events = broker.channel();
     events.declare(&QueueSpec::durable("events"));
     events.bind("events", "amq.rabbitmq.event", "shovel.#");
