@@ -1,7 +1,10 @@
 //! Pins the bytes of frames and control records. They were written by openraft 0.9.25's own
 //! encoding, which release 0.1.0 uses, and must never be regenerated.
 
+use storage::LogStreamId;
+
 use super::*;
+use crate::links::LinkFrameKind;
 use crate::raft::control::{ControlRecord, GroupCheckpoint};
 use crate::raft::network::SnapshotPiece;
 
@@ -72,6 +75,10 @@ fn appends_and_their_replies_keep_their_bytes() {
         "ad02030101ac02020403ac02020500ac02020601056261746368ac020207020203010203030203040501020304\
          0501ac020203",
     );
+    let bytes = encode(&request).unwrap();
+    let frame = Frame::write(LinkFrameKind::Append, LogStreamId(1), 1, &bytes);
+    let received = decode_append(&Frame::parse(frame).unwrap()).unwrap();
+    assert_eq!(encode(&received).unwrap(), bytes);
 
     use AppendReply::{Conflict, HigherVote, PartialSuccess, Success};
     for (reply, expected) in [
