@@ -163,6 +163,46 @@ fn a_forgotten_node_rejoins_when_an_operator_admits_it() {
     expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
 }
 
+/// Drains the nodes 1 and 2, so that node 4 leads the metadata, and then starts node 3.
+fn expect_third_to_follow_fourth(cluster: &mut TestCluster) {
+    expect_soon("whether node 4 leads the metadata", &true, || {
+        for node in [1, 2] {
+            let path = format!("/api/nodes/{}/actions", name_of(node));
+            cluster.http(node).post(&path, &json!({"action": "drain"}));
+        }
+        let groups = cluster.http(4).get("/api/cluster/groups");
+        let mut groups = groups.as_array().into_iter().flatten();
+        groups.any(|own| own["group"] == 0 && own["leader"] == name_of(4))
+    });
+    cluster.restart(&[3]);
+    assert_eq!(nodes(cluster, 3), BTreeSet::from([1, 2, 3, 4]));
+}
+
+#[test]
+fn a_node_follows_a_leader_that_joined_while_it_was_down() {
+    let mut cluster = TestCluster::start();
+    cluster.terminate_nodes(&[3]);
+    cluster.start_one_more(&[1, 2], &[]);
+    expect_third_to_follow_fourth(&mut cluster);
+}
+
+#[test]
+fn a_node_follows_a_leader_that_was_admitted_again_while_it_was_down() {
+    let mut cluster = TestCluster::start();
+    cluster.start_one_more(&[1, 2], &[]);
+    cluster.lose_disk(4);
+    let (http, fourth) = (cluster.http(1), "/api/cluster/nodes/4");
+    let forgotten = || http.send("DELETE", fourth, None).status;
+    expect_soon("the dead node can be removed", &204, forgotten);
+    expect_soon("the nodes", &BTreeSet::from([1, 2, 3]), || {
+        nodes(&cluster, 3)
+    });
+    cluster.terminate_nodes(&[3]);
+    http.put(fourth, &json!({"address": cluster.address(4).to_string()}));
+    cluster.restart(&[4]);
+    expect_third_to_follow_fourth(&mut cluster);
+}
+
 #[test]
 fn the_last_node_can_be_forced_to_form_a_new_cluster_that_others_join() {
     let mut cluster = TestCluster::start();

@@ -287,7 +287,12 @@ impl MetadataStore {
     /// Returns whether the entry has already been applied, for example because the restored
     /// checkpoint includes it.
     pub(crate) fn covers(&self, index: u64) -> bool {
-        index <= self.state.read().applied
+        index <= self.applied_index()
+    }
+
+    /// Returns the index of the last applied change.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.state.read().applied
     }
 
     /// Encodes the metadata, and returns the index that it covers. That takes seconds with a million

@@ -53,7 +53,7 @@ use crate::group::NodeId;
 /// The most calls that await a reply. Each group has fewer than 100 per member.
 const CALLS_MAX: usize = 100_000;
 /// The longest address with which a node may ask to join. A DNS name has at most 253 bytes.
-const ADDRESS_BYTES_MAX: usize = 1_024;
+pub const ADDRESS_BYTES_MAX: usize = 1_024;
 
 /// Carries frames between nodes. Frames to one node arrive in order or not at all, unless the
 /// implementation says otherwise. No frame arrives twice.

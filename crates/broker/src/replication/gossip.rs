@@ -37,6 +37,7 @@ use self::shared_settings::SettingValues;
 use self::stream_activity::{StreamReporter, forget_stream_consumers, on_stream_reports};
 use self::tenant_usage::ClusterUsage;
 use super::membership::group_count::GroupReport;
+use super::membership::node_list::NodeList;
 use super::protocol::Wire;
 use super::rpc::Leader;
 use crate::engine::Engine;
@@ -91,6 +92,7 @@ pub(crate) struct Gossip {
     paging_rate: Announced<Option<u64>>,
     pub(super) shared_settings: Announced<SettingValues>,
     pub(super) group_reports: Announced<GroupReport>,
+    pub(super) node_lists: Announced<NodeList>,
     pub(crate) usage: ClusterUsage,
 
     pub(crate) stats: RemoteStats,
@@ -114,6 +116,7 @@ impl Default for Gossip {
             runs_links: Announced::new(Wire::RunsLinks, OnPeerDown::Forget),
             shared_settings: Announced::new(Wire::SharedSettings, OnPeerDown::Forget),
             group_reports: Announced::new(Wire::Groups, OnPeerDown::Forget),
+            node_lists: Announced::new(Wire::NodeList, OnPeerDown::Forget),
             usage: ClusterUsage::default(),
             stats: RemoteStats::default(),
             balances: RemoteBalances::default(),
@@ -127,7 +130,7 @@ impl Default for Gossip {
 
 impl Gossip {
     /// Returns every announced value with its name.
-    fn announced(&self) -> [(&'static str, &dyn AnyAnnounced); 8] {
+    fn announced(&self) -> [(&'static str, &dyn AnyAnnounced); 9] {
         [
             ("alarms", &self.alarms),
             ("disk holds", &self.disk_holds),
@@ -136,6 +139,7 @@ impl Gossip {
             ("runs links", &self.runs_links),
             ("shared settings", &self.shared_settings),
             ("replica groups", &self.group_reports),
+            ("node list", &self.node_lists),
             ("tenant usage", &self.usage.announced),
         ]
     }
@@ -195,6 +199,7 @@ impl Gossip {
                 self.group_reports.receive(from, report);
                 engine.require_groups(report.required);
             }
+            Wire::NodeList(list) => self.node_lists.receive(from, list),
             Wire::TenantUsage(open) => self.usage.announced.receive(from, open),
             Wire::ExtendedQueueStats(rows) => {
                 self.stats.receive(from, &rows);

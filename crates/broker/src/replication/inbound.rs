@@ -332,6 +332,7 @@ impl Replication {
             | Wire::Maintenance { .. }
             | Wire::RunsLinks(_)
             | Wire::PagingRate(_)
+            | Wire::NodeList(_)
             | Wire::SharedSettings(_)
             | Wire::Groups(_)
             | Wire::TenantUsage(_)

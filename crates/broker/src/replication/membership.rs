@@ -10,6 +10,7 @@ pub(super) mod group_recovery;
 mod group_size;
 pub(crate) mod identity;
 pub(super) mod json_file;
+pub(super) mod node_list;
 pub(crate) mod nodes;
 mod rebalance;
 mod recent_starts;

@@ -34,6 +34,7 @@ use super::gossip::shared_settings::SettingValues;
 use super::gossip::stream_activity::StreamReport;
 use super::gossip::tenant_usage::UsageByTenant;
 use super::membership::group_count::GroupReport;
+use super::membership::node_list::NodeList;
 use super::proxy::stream::{StreamCall, StreamResponse};
 use super::replica_call::{ReplicaCall, ReplicaResponse};
 use crate::engine::backup_source::{BackupReply, BackupStep};
@@ -544,6 +545,8 @@ pub(super) enum Wire {
         counts: Vec<(QueueId, RunCounts)>,
         histories: Vec<HistoryUpdate>,
     },
+    /// The nodes in the sender's metadata.
+    NodeList(NodeList),
 }
 
 pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {

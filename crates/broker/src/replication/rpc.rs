@@ -266,8 +266,11 @@ impl Replication {
             Wire::LeaseRequest { .. } | Wire::LeaseGrant { .. } => {
                 self.links.urgent_message(to, &bytes)
             }
-            Wire::PagingRate(_) if !self.links.supports(to, Capability::Sessions) => false,
-            Wire::Evidence { .. } if !self.links.supports(to, Capability::Sessions) => false,
+            Wire::PagingRate(_) | Wire::Evidence { .. } | Wire::NodeList(_)
+                if !self.links.supports(to, Capability::Sessions) =>
+            {
+                false
+            }
             _ => self.links.message(to, &bytes),
         })
     }

@@ -18,8 +18,8 @@ use cluster::{NodeId, PeerStatus, ReplicaGroup, TcpTransport};
 use parking_lot::{Mutex, RwLock};
 
 use super::Membership;
-use super::enlargement;
 use super::voters::{change_voters, non_voters};
+use super::{enlargement, node_list};
 use crate::replication::{ClusterMember, Replication};
 
 /// How often the membership task runs.
@@ -227,6 +227,7 @@ impl Membership {
             self.address_book
                 .update(self.nodes.all(), replication.context().is_starting());
         }
+        node_list::announce(replication);
     }
 
     pub(in crate::replication) fn status_of_peer(
@@ -297,6 +298,16 @@ impl Membership {
         }
     }
 
+    /// Accepts and dials the nodes that have joined according to a peer. See [`node_list`].
+    fn dial_announced_nodes(&self, replication: &Replication) {
+        let list = node_list::newer_than_own(replication).unwrap_or_default();
+        for (node, address) in list.addresses {
+            if node != replication.me() && self.nodes.address(node).is_none() {
+                self.nodes.learn_address(node, &address);
+            }
+        }
+    }
+
     fn configured_address<'a>(
         &self,
         replication: &'a Replication,
@@ -332,6 +343,11 @@ impl Membership {
         if self.nodes.is_joining.swap(waiting, Ordering::AcqRel) && !waiting {
             // This node has joined, so the metadata replaces the addresses that it learned before.
             self.refresh_nodes(replication);
+        }
+        let may_be_behind =
+            replication.context().is_starting() || !replication.lease.is_up_to_date();
+        if may_be_behind && !waiting {
+            self.dial_announced_nodes(replication);
         }
         let known = self.nodes.address(replication.me());
         if waiting || known.as_deref() != self.configured_address(replication, replication.me()) {

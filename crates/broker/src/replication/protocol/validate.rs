@@ -2,6 +2,7 @@
 //! store them without checks of their own. A correct node stays far within these limits.
 
 use amqp::SHORT_STRING_BYTES_MAX;
+use cluster::ADDRESS_BYTES_MAX;
 
 use super::{Call, CallResponse, KEYS_PER_CALL_MAX, QUEUES_PER_CALL_MAX, Wire};
 use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
@@ -67,6 +68,9 @@ pub(super) fn is_valid(message: &Wire) -> bool {
             let mut all = rows.iter().flatten().flatten();
             all.all(|count| *count <= QUEUE_COUNT_MAX)
         }
+        Wire::NodeList(list) => list.addresses.iter().all(|(node, address)| {
+            (1..=NODES_MAX).contains(&node.0) && address.len() <= ADDRESS_BYTES_MAX
+        }),
         Wire::WithoutLease { nodes, .. } => nodes.iter().all(|node| node.0 <= NODES_MAX),
         _ => true,
     }
