@@ -1,18 +1,23 @@
 //! Tests of cluster states that are too brief to reach reliably from a client.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
 use amqp::Value;
-use broker_core::MetadataChange;
-use broker_core::metadata::{Feature, GroupId, NodeId, QueueDeclaration, initial_changes};
+use broker_core::metadata::{
+    Feature, GroupId, NodeId, QueueDeclaration, QueueDeleteReason, initial_changes,
+};
 use broker_core::queue::{EntryId, Settlement};
+use broker_core::{MetadataChange, Refusal};
 use cluster::{ReplicaGroup, Secret, SnapshotMachine, TcpNetwork};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use test_kit::wait::until;
 
 use super::Broker;
+use crate::client::connection_state::{OPERATOR_MECHANISM, SessionOptions};
+use crate::client::outbox::{Outbox, Outgoing};
 use crate::engine::testing::publish;
 use crate::options::BrokerOptions;
 use crate::queue::Queue;
@@ -20,6 +25,7 @@ use crate::queue::removal::logged_removal::Selection;
 use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::protocol::{Call, CallResponse};
 use crate::replication::{ClusterMember, ClusterOptions};
+use crate::session::channel::Publish;
 
 fn declare_quorum_queue(name: &str, mut arguments: Vec<(&str, Value)>) -> MetadataChange {
     arguments.push(("x-queue-type", "quorum".into()));
@@ -241,5 +247,80 @@ async fn assert_dead_letters_wait_for_a_lease(strategy: &str) {
     replication.lease.set_withheld(&replication, false);
     until("the dead letters are confirmed", || pending() == Some(0)).await;
     assert_eq!(arrived(), [0, 1, 2, 3]);
+    broker.shutdown().await.unwrap();
+}
+
+/// Records whether each confirm is positive.
+#[derive(Default)]
+struct Confirms(Mutex<Vec<bool>>);
+
+impl Outbox for Confirms {
+    fn push(&self, _: u16, out: &[Outgoing<'_>]) -> usize {
+        let is_ack = |item: &Outgoing<'_>| matches!(item, Outgoing::Ack { .. });
+        self.0.lock().extend(out.iter().map(is_ack));
+        0
+    }
+}
+
+fn session_options(outbox: Arc<Confirms>) -> SessionOptions {
+    let address = SocketAddr::from(([127, 0, 0, 1], 0));
+    SessionOptions {
+        user: "guest".into(),
+        vhost: "/".into(),
+        peer: address,
+        local: address,
+        client_properties: Default::default(),
+        outbox,
+        channel_max: 2,
+        frame_max: 1 << 17,
+        heartbeat_s: 0,
+        mechanism: OPERATOR_MECHANISM.into(),
+        tls: None,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_refuses_what_it_routed_to_a_deleted_queue_while_it_was_cut_off() {
+    let (_dir, broker, queue) = leader_of_a_queue().await;
+    let replication = broker.node().replication.clone().unwrap();
+    let confirms = Arc::new(Confirms::default());
+    let session = broker
+        .open_session(session_options(confirms.clone()))
+        .unwrap();
+    let [mut confirming, mut transactional] = [1, 2].map(|own| session.open_channel(own).unwrap());
+    confirming.confirm_select().unwrap();
+    transactional.tx_select().unwrap();
+    until("the node is cut off", || {
+        replication.lease.set_withheld(&replication, true);
+        replication.lease.is_cut_off()
+    })
+    .await;
+    let message = Publish {
+        exchange: "",
+        routing_key: b"q",
+        mandatory: false,
+        immediate: false,
+        properties: &[0, 0],
+        body: b"",
+    };
+    confirming.publish(message).unwrap();
+    transactional.publish(message).unwrap();
+
+    // Both messages are routed, and neither is logged before the node learns of the deletion.
+    replication.lease.set_withheld(&replication, false);
+    until("the node has a lease", || !replication.lease.is_cut_off()).await;
+    broker
+        .remove_queue(queue.id, QueueDeleteReason::Deleted)
+        .await
+        .unwrap();
+    confirming.end_turn();
+    until("the publish is answered", || !confirms.0.lock().is_empty()).await;
+    let committed = transactional.tx_commit().await;
+    let is_confirmed = confirms.0.lock()[0];
+    assert_eq!(
+        (is_confirmed, committed),
+        (false, Err(Refusal::PartialTransaction))
+    );
+    drop((confirming, transactional, session));
     broker.shutdown().await.unwrap();
 }

@@ -938,6 +938,15 @@ pub(crate) fn publishes_max(payload: &[u8]) -> usize {
     payload.len() / PUBLISH_HEAD_BYTES
 }
 
+/// Returns the target queues of each message in a batch.
+pub(crate) fn publish_targets(payload: &[u8]) -> impl Iterator<Item = IdList<'_>> {
+    let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
+    commands.filter_map(|command| match command {
+        BatchCommand::Publish { targets, .. } => Some(targets),
+        _ => None,
+    })
+}
+
 /// Returns the bytes of the messages in a batch, as `WriteBacklog` counts them.
 pub(crate) fn message_bytes(payload: &[u8]) -> usize {
     let Ok(mut commands) = BatchCommands::of(payload) else {

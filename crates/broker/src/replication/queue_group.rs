@@ -105,6 +105,10 @@ impl ReplicatedGroup {
         replication
             .engine
             .mark_removals_committed(self.stream(), completions);
+        if !completions.is_empty() && replication.lease.was_cut_off_recently() {
+            self.apply_after_cut_off(replication, entry, completions);
+            return Bytes::new();
+        }
         if !entry.leading {
             self.apply_as_follower(replication, entry);
             if replication.context().failure.has_failed() {
@@ -136,6 +140,30 @@ impl ReplicatedGroup {
         }
         let all = || Vec::from_iter(0..publishes_max(&entry.payload) as u32);
         outcome::encode(&answer.unwrap_or_else(all))
+    }
+
+    /// Applies a batch that this node may have routed while it was cut off. It has become the leader
+    /// since, but the outcomes follow the same rule as if another node had applied it.
+    fn apply_after_cut_off(
+        &self,
+        replication: &Replication,
+        entry: &CommittedEntry,
+        completions: &[Completion],
+    ) {
+        let (engine, payload) = (&replication.engine, &entry.payload);
+        let mut answer = outcome::decode(&self.apply_entry(replication, entry, &[]));
+        if engine.context.failure.has_failed() {
+            return engine.reject_unapplied(self.stream(), payload, completions);
+        }
+        // A leader that has stepped down again gives no answer.
+        let is_deleted = |queue| !engine.context.has_queue(QueueId(queue));
+        for (position, targets) in (0..).zip(batch::publish_targets(payload)) {
+            if targets.iter().any(is_deleted) {
+                answer.push(position | outcome::QUEUE_DELETED);
+            }
+        }
+        engine.drain_backlog(group_of(self.stream()), message_bytes(payload));
+        replication.report_remote_outcomes(completions, &answer);
     }
 
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no

@@ -1,4 +1,4 @@
-//! Reports the outcomes of a batch that another node has applied.
+//! Reports the outcomes of a batch that another node has applied, or this one after being cut off.
 //!
 //! That node answers with a list of marked positions (`format::outcome`). A message whose queue has
 //! been deleted counts as stored, because it was routed before the deletion. That is not certain if

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use cluster::RequestId;
 use parking_lot::Mutex;
 
-use crate::format::batch::{BatchCommand, BatchCommands, request_id};
+use crate::format::batch::{publish_targets, request_id};
 use crate::format::outcome::QUEUE_DELETED;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
@@ -117,16 +117,8 @@ impl LostResults {
             .find(|(own, _)| Some(*own) == id)
             .cloned();
         let within = latest.map_or_else(Vec::new, |(_, queues)| queues);
-        let commands = BatchCommands::of(&batch.payload)
-            .into_iter()
-            .flatten()
-            .flatten();
-        let publishes = commands.filter_map(|command| match command {
-            BatchCommand::Publish { targets, .. } => Some(targets),
-            _ => None,
-        });
         let mut answer = Vec::new();
-        for (position, targets) in (0..).zip(publishes) {
+        for (position, targets) in (0..).zip(publish_targets(&batch.payload)) {
             for target in targets.iter().map(QueueId) {
                 match replication.context().queue(target) {
                     None => answer.push(position | QUEUE_DELETED),

@@ -95,6 +95,7 @@ impl Channel {
             persistent: scan.delivery_mode == Some(2),
             priority: scan.priority,
             expiration,
+            was_cut_off: is_cut_off,
             route_may_be_stale: is_cut_off && !targets_queue_by_name(publish, &route),
             counts_as_routed: route.has_replies(),
             route,
@@ -154,6 +155,8 @@ pub(super) struct PreparedPublish {
     has_delivery_time: bool,
     /// Whether it takes the place of a message that is removed afterwards, and so is no duplicate.
     pub(super) is_moved: bool,
+    /// Whether it was routed while the node was cut off.
+    was_cut_off: bool,
     /// Whether metadata changes that the node has missed might route it differently.
     pub(super) route_may_be_stale: bool,
     /// Whether it counts as routed without a queue: a direct reply, or a message that a control
@@ -168,9 +171,12 @@ pub(super) struct PreparedPublish {
 }
 
 impl PreparedPublish {
-    /// Removes the queues that have been deleted since it was routed.
+    /// Removes the queues that have been deleted since it was routed. If the node was cut off then,
+    /// the deletion may have come first, and the name may belong to a new queue.
     pub(super) fn remove_deleted_queues(&mut self, node: &Node) {
+        let routed_count = self.route.queue_count();
         self.retain_queues(|queue| node.context().queue(queue.id).is_some());
+        self.route_may_be_stale |= self.was_cut_off && self.route.queue_count() < routed_count;
     }
 
     /// Removes the queues from its route that `is_kept` does not select.
