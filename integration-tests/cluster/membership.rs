@@ -163,16 +163,24 @@ fn a_forgotten_node_rejoins_when_an_operator_admits_it() {
     expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
 }
 
+/// Makes a new member log that it has caught up and can vote.
+const LOG_BOOTSTRAP: &str = "log.level=warn,cluster::raft::bootstrap=info";
+
+fn metadata_group(cluster: &TestCluster, seen_from: u64) -> Value {
+    cluster.http(seen_from).get("/api/cluster/groups")[0].take()
+}
+
 /// Drains the nodes 1 and 2, so that node 4 leads the metadata, and then starts node 3.
 fn expect_third_to_follow_fourth(cluster: &mut TestCluster) {
+    expect_soon("whether node 4 can vote", &true, || {
+        cluster.node(4).stderr_tail().contains("can vote stream=0")
+    });
     expect_soon("whether node 4 leads the metadata", &true, || {
         for node in [1, 2] {
             let path = format!("/api/nodes/{}/actions", name_of(node));
             cluster.http(node).post(&path, &json!({"action": "drain"}));
         }
-        let groups = cluster.http(4).get("/api/cluster/groups");
-        let mut groups = groups.as_array().into_iter().flatten();
-        groups.any(|own| own["group"] == 0 && own["leader"] == name_of(4))
+        metadata_group(cluster, 4)["leader"] == name_of(4)
     });
     cluster.restart(&[3]);
     assert_eq!(nodes(cluster, 3), BTreeSet::from([1, 2, 3, 4]));
@@ -182,7 +190,7 @@ fn expect_third_to_follow_fourth(cluster: &mut TestCluster) {
 fn a_node_follows_a_leader_that_joined_while_it_was_down() {
     let mut cluster = TestCluster::start();
     cluster.terminate_nodes(&[3]);
-    cluster.start_one_more(&[1, 2], &[]);
+    cluster.start_one_more(&[1, 2], &[LOG_BOOTSTRAP]);
     expect_third_to_follow_fourth(&mut cluster);
 }
 
@@ -194,12 +202,13 @@ fn a_node_follows_a_leader_that_was_admitted_again_while_it_was_down() {
     let (http, fourth) = (cluster.http(1), "/api/cluster/nodes/4");
     let forgotten = || http.send("DELETE", fourth, None).status;
     expect_soon("the dead node can be removed", &204, forgotten);
-    expect_soon("the nodes", &BTreeSet::from([1, 2, 3]), || {
-        nodes(&cluster, 3)
+    expect_soon("the voters of the metadata", &Some(3), || {
+        let group = metadata_group(&cluster, 3);
+        group["members"].as_array().map(Vec::len)
     });
     cluster.terminate_nodes(&[3]);
     http.put(fourth, &json!({"address": cluster.address(4).to_string()}));
-    cluster.restart(&[4]);
+    cluster.restart_with(4, &["--set", LOG_BOOTSTRAP]);
     expect_third_to_follow_fourth(&mut cluster);
 }
 
