@@ -19,8 +19,8 @@ instructions:
   'engine: quorum, the same in rows': 2666.0
   'engine: transient, an ack each': 3187.0
   'engine: transient, automatic ack': 2332.3
-  'journal: append a record of 1 KiB': 3026.9
-  'journal: append a record of 64 B': 2307.2
+  'journal: append a record of 1 KiB': 3552.5
+  'journal: append a record of 64 B': 2221.2
   'queue: a life without acks, classic': 637.9
   'queue: a life, classic': 892.5
   'queue: a life, quorum': 905.1
