@@ -297,11 +297,6 @@ impl Timeline {
         consumers.filter(is_known).count()
     }
 
-    /// Returns whether the process of any node has ended in this time.
-    pub(super) fn has_exit_during(&self, time: Range<Duration>) -> bool {
-        self.exits.iter().any(|(at, _)| time.contains(at))
-    }
-
     /// Returns how many faults the cluster had not recovered from at some point of this time.
     pub(super) fn faults_during(&self, time: Range<Duration>) -> usize {
         let faults = self.disturbances.iter();
