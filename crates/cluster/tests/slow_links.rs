@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use cluster::{
-    Abandoned, BATCH_BYTES, Batch, CommittedEntry, InspectedFrame, Links, LogDisk, LogDone, NodeId,
-    RaftGroup, RaftTimeouts, ReplayedLog, ReplicaGroup, SnapshotMachine, StartMode, StateMachine,
-    Transport,
+    Abandoned, BATCH_BYTES, Batch, CommittedEntry, InspectedFrame, Links, LogDisk, LogDone,
+    MemberChange, NodeId, RaftGroup, RaftTimeouts, ReplayedLog, ReplicaGroup, SnapshotMachine,
+    StartMode, StateMachine, Transport,
 };
 use parking_lot::Mutex;
 use storage::LogStreamId;
@@ -28,20 +28,29 @@ const LATENCY: Duration = Duration::from_millis(2);
 
 /// The links that drop all frames, each as its sender and its receiver.
 #[derive(Default)]
-struct Cuts(Mutex<Vec<(NodeId, NodeId)>>);
+struct Cuts {
+    links: Mutex<Vec<(NodeId, NodeId)>>,
+    /// An isolated node whose links are known to be down.
+    stopped: Mutex<Option<NodeId>>,
+}
 
 impl Cuts {
     fn cut_links_to(&self, node: NodeId) {
-        self.0.lock().extend(NODES.map(|from| (from, node)));
+        self.links.lock().extend(NODES.map(|from| (from, node)));
     }
 
     fn isolate(&self, node: NodeId) {
         self.cut_links_to(node);
-        self.0.lock().extend(NODES.map(|to| (node, to)));
+        self.links.lock().extend(NODES.map(|to| (node, to)));
+    }
+
+    fn stop(&self, node: NodeId) {
+        self.isolate(node);
+        *self.stopped.lock() = Some(node);
     }
 
     fn heal(&self) {
-        self.0.lock().clear();
+        self.links.lock().clear();
     }
 }
 
@@ -112,7 +121,7 @@ struct SlowTransport {
 impl SlowTransport {
     fn deliver_at(&self, time: Instant, to: NodeId, frame: Bytes) -> bool {
         self.traffic.record(to, &frame);
-        if self.cuts.0.lock().contains(&(self.from, to)) {
+        if self.cuts.links.lock().contains(&(self.from, to)) {
             return true;
         }
         let (from, links) = (self.from, self.nodes[&to].clone());
@@ -137,8 +146,8 @@ impl Transport for SlowTransport {
         self.deliver_at(Instant::now() + LATENCY, to, frame)
     }
 
-    fn is_up(&self, _: NodeId) -> bool {
-        true
+    fn is_up(&self, to: NodeId) -> bool {
+        *self.cuts.stopped.lock() != Some(to)
     }
 }
 
@@ -407,6 +416,41 @@ async fn a_leader_that_is_cut_off_during_its_transfer_does_not_depose_the_next_o
     cuts.heal();
     replicate(&group, 0).await;
     assert!(group.iter().all(|member| member.status().term == next_term));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_does_not_transfer_while_too_few_members_could_vote() {
+    let (cuts, stream) = (Arc::<Cuts>::default(), LogStreamId(1));
+    let nodes = connect_nodes_with(&cuts);
+    let open = async |node| {
+        let opening = RaftGroup::<Member>::open(
+            ReplayedLog::new(stream, None).unwrap(),
+            Arc::default(),
+            &nodes[&node],
+            Arc::new(InstantDisk),
+            Arc::new(InstantDisk),
+            RaftTimeouts::default(),
+            StartMode::WithMembers(&NODES[..2]),
+        );
+        opening.await.unwrap()
+    };
+    let founders = [open(NODES[0]).await, open(NODES[1]).await];
+    let leading = || founders.iter().position(|own| own.has_quorum_lease());
+    until("a founder leads", || leading().is_some()).await;
+    let place = leading().unwrap();
+    let (leader, joiner) = (&founders[place], open(NODES[2]).await);
+    leader.change_members(MemberChange::Add(NODES[2])).unwrap();
+    until("the node has joined", || joiner.status().members.len() == 3).await;
+    replicate(&[leader.clone(), joiner.clone()], 0).await;
+
+    cuts.stop(NODES[1 - place]);
+    assert!(!joiner.status().votes);
+    // A node that is being drained repeats its request like this.
+    until("the new member leads, once it may vote", || {
+        leader.transfer_leader(NODES[2]).unwrap();
+        joiner.has_quorum_lease()
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -88,7 +88,7 @@ impl AppendCall {
     ) -> Poll<Result<AppendResult, NotReachable>> {
         let body =
             ready!(self.reply.poll_unpin(context)).map_err(|error| NotReachable::new(&error))?;
-        let (reply, can_lead) =
+        let (reply, eligibility) =
             encoding::read_append_reply(&body).map_err(|error| NotReachable::new(&error))?;
         let reply = reply.map_err(|error| NotReachable::new(&error))?;
         let result = validation::append_reply(reply, self.vote, self.previous, self.last)
@@ -97,7 +97,7 @@ impl AppendCall {
             let term = self.vote.leader_id.term;
             replica
                 .followers
-                .accepted(self.to.0, term, self.since, can_lead);
+                .accepted(self.to.0, term, self.since, eligibility);
         }
         if !self.has_entries() {
             // A fast reply proves that the member is near, which the few probes of a new, busy link

@@ -330,12 +330,31 @@ pub(super) enum AppendReply {
     HigherVote(#[serde(with = "self")] Vote),
 }
 
-/// Decodes the reply to an `Append`, and whether its sender can lead. It can unless it says otherwise.
+/// What a follower could do in an election. It follows each reply to an `Append`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Eligibility {
+    /// Whether its state and its disk allow it to lead.
+    pub(super) can_lead: bool,
+    /// Whether it votes without asking all other members first. See `bootstrap`.
+    pub(super) may_vote: bool,
+}
+
+impl Eligibility {
+    /// Also assumed of a member of release 0.3.0, which sends none.
+    pub(super) const FULL: Self = Self {
+        can_lead: true,
+        may_vote: true,
+    };
+}
+
 pub(super) fn read_append_reply(
     body: &[u8],
-) -> postcard::Result<(Result<AppendReply, GroupStopped>, bool)> {
+) -> postcard::Result<(Result<AppendReply, GroupStopped>, Eligibility)> {
     let (reply, rest) = postcard::take_from_bytes(body)?;
-    Ok((reply, postcard::from_bytes(rest).unwrap_or(true)))
+    Ok((
+        reply,
+        postcard::from_bytes(rest).unwrap_or(Eligibility::FULL),
+    ))
 }
 
 /// A pre-vote or its reply, whose fields are in another order than those of a vote.

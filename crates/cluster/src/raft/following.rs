@@ -10,7 +10,7 @@ use openraft::raft::AppendError;
 
 use super::bootstrap;
 use super::checksums::batch_of;
-use super::encoding::{AppendReply, GroupStopped};
+use super::encoding::{AppendReply, Eligibility, GroupStopped};
 use super::inbox::Admission;
 use super::shared::GroupState;
 use super::types::{Append, Raft, last_of};
@@ -53,7 +53,11 @@ impl<M: SnapshotMachine> GroupState<M> {
             let Some(reply) = self.append(&raft, from, request, admission).await else {
                 return;
             };
-            self.replica.reply(from, number, &(reply, self.can_lead()));
+            let eligibility = Eligibility {
+                can_lead: self.can_lead(),
+                may_vote: self.bootstrap.may_vote(),
+            };
+            self.replica.reply(from, number, &(reply, eligibility));
             if matches!(reply, Ok(AppendReply::Success)) {
                 self.bootstrap.on_accepted(committed);
             }

@@ -14,6 +14,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::encoding::Eligibility;
+
 /// When this member last had contact with a leader.
 #[derive(Default)]
 pub(super) struct LastContact(Mutex<Option<Instant>>);
@@ -37,28 +39,39 @@ pub(super) struct FollowerAcks(Mutex<BTreeMap<u64, Ack>>);
 struct Ack {
     term: u64,
     sent_at: Instant,
-    can_lead: bool,
+    eligibility: Eligibility,
 }
 
 impl FollowerAcks {
-    pub(super) fn accepted(&self, member: u64, term: u64, sent_at: Instant, can_lead: bool) {
+    pub(super) fn accepted(
+        &self,
+        member: u64,
+        term: u64,
+        sent_at: Instant,
+        eligibility: Eligibility,
+    ) {
         let (mut acks, ack) = (
             self.0.lock(),
             Ack {
                 term,
                 sent_at,
-                can_lead,
+                eligibility,
             },
         );
         let last = acks.entry(member).or_insert(ack);
         *last = ack.max(*last);
     }
 
+    /// Returns what the member's last reply in this term says.
+    pub(super) fn eligibility(&self, member: u64, term: u64) -> Option<Eligibility> {
+        let ack = *self.0.lock().get(&member)?;
+        (ack.term == term).then_some(ack.eligibility)
+    }
+
     /// Returns whether the member's last reply in this term says that it cannot lead.
     pub(super) fn declines(&self, member: u64, term: u64) -> bool {
-        let acks = self.0.lock();
-        acks.get(&member)
-            .is_some_and(|ack| ack.term == term && !ack.can_lead)
+        self.eligibility(member, term)
+            .is_some_and(|own| !own.can_lead)
     }
 
     /// Returns whether the leader and the members that acknowledged it within the lease are a
@@ -86,9 +99,9 @@ mod tests {
     #[test]
     fn only_voters_count_in_their_term_and_within_the_lease() {
         let (followers, voters) = (FollowerAcks::default(), BTreeSet::from([1, 2, 3]));
-        followers.accepted(4, 7, Instant::now(), true);
+        followers.accepted(4, 7, Instant::now(), Eligibility::FULL);
         assert!(!followers.has_quorum(&voters, 1, 7, Duration::MAX));
-        followers.accepted(2, 7, Instant::now(), true);
+        followers.accepted(2, 7, Instant::now(), Eligibility::FULL);
         assert!(followers.has_quorum(&voters, 1, 7, Duration::MAX));
         assert!(!followers.has_quorum(&voters, 1, 8, Duration::MAX));
         assert!(!followers.has_quorum(&voters, 1, 7, Duration::ZERO));

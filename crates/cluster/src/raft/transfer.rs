@@ -3,7 +3,7 @@
 //!
 //! 1. The leader stops proposing, and no longer reports a quorum lease. It holds its own batches,
 //!    and defers those of other nodes.
-//! 2. It waits until the successor has its whole log and can lead. Up to here it can give up.
+//! 2. It waits until the successor has its whole log and can be elected. Up to here it can give up.
 //! 3. It announces the transfer, so that other nodes keep waiting for their outcomes.
 //! 4. openraft stops its heartbeats and sends the successor `TimeoutNow` with a *permit*, which is
 //!    the current term. Members vote for a candidate with that permit despite the leader's lease.
@@ -90,8 +90,9 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (Some(raft), Some(term)) = (self.replica.raft(), self.replica.leading_term()) else {
             return;
         };
-        let is_candidate =
-            to != self.replica.node() && !self.replica.followers.declines(to.0, term);
+        let is_candidate = to != self.replica.node()
+            && !self.replica.followers.declines(to.0, term)
+            && self.could_elect(to);
         if is_candidate && self.transfer.try_begin() {
             let runtime = self.replica.links.runtime().clone();
             runtime.spawn(async move {
@@ -108,6 +109,26 @@ impl<M: SnapshotMachine> GroupState<M> {
                 }
             });
         }
+    }
+
+    /// Returns whether the members that respond could elect `successor`.
+    ///
+    /// A member that is behind counts towards this leader's majority, but votes only while all others
+    /// respond, and catches up only under a leader. So a term must not end if that vote is needed.
+    fn could_elect(&self, successor: NodeId) -> bool {
+        let (replica, members) = (&self.replica, self.replica.members());
+        let (me, term) = (replica.node().0, replica.term());
+        let responds = |member: u64| member == me || replica.links.is_responsive(NodeId(member));
+        let votes = |member: u64| {
+            if member == me {
+                return self.bootstrap.may_vote();
+            }
+            let eligibility = replica.followers.eligibility(member, term);
+            responds(member) && eligibility.is_none_or(|own| own.may_vote)
+        };
+        let voters = members.iter().filter(|member| votes(**member)).count();
+        members.iter().all(|member| responds(*member))
+            || votes(successor.0) && voters * 2 > members.len()
     }
 
     /// Returns whether the group runs and this node is its leader in this term.
@@ -136,8 +157,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         {
             return false;
         }
-        let is_ready =
-            || replica.matched(to) >= replica.log.last_log_id() && replica.can_succeed(to);
+        let is_ready = || {
+            replica.matched(to) >= replica.log.last_log_id()
+                && replica.can_succeed(to)
+                && self.could_elect(to)
+        };
         if timeout(lease, until(is_ready)).await.is_err() {
             tracing::warn!(stream = %replica.stream, successor = to.0,
                 "leadership transfer failed: the successor lacks entries or cannot lead");
