@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use amqp::Value;
 use broker_core::metadata::{
-    Feature, GroupId, NodeId, QueueDeclaration, QueueDeleteReason, initial_changes,
+    Feature, GroupId, NodeId, QueueDeclaration, QueueDeleteReason, QueueRecord, initial_changes,
 };
 use broker_core::queue::{EntryId, Settlement};
 use broker_core::{MetadataChange, Refusal};
@@ -18,7 +18,7 @@ use test_kit::wait::until;
 use super::Broker;
 use crate::client::connection_state::{OPERATOR_MECHANISM, SessionOptions};
 use crate::client::outbox::{Outbox, Outgoing};
-use crate::engine::testing::publish;
+use crate::engine::testing::{publish, transient_queue};
 use crate::options::BrokerOptions;
 use crate::queue::Queue;
 use crate::queue::removal::logged_removal::Selection;
@@ -26,6 +26,7 @@ use crate::replication::failover::settle_replay::LastSettlements;
 use crate::replication::protocol::{Call, CallResponse};
 use crate::replication::{ClusterMember, ClusterOptions};
 use crate::session::channel::Publish;
+use crate::session::node::Node;
 
 fn declare_quorum_queue(name: &str, mut arguments: Vec<(&str, Value)>) -> MetadataChange {
     arguments.push(("x-queue-type", "quorum".into()));
@@ -45,6 +46,27 @@ fn declare_quorum_queue(name: &str, mut arguments: Vec<(&str, Value)>) -> Metada
     })
 }
 
+fn member_options(
+    dir: &TempDir,
+    node: u64,
+    listener: TcpListener,
+    members: &[ClusterMember],
+) -> BrokerOptions {
+    let mut options = BrokerOptions::new(dir.path().join(format!("{node}")));
+    options.groups = 1;
+    options.cluster = Some(ClusterOptions {
+        node,
+        members: members.to_vec(),
+        secret: Secret::new("secret"),
+        network: Arc::new(TcpNetwork::new(listener, None)),
+        force_new_cluster: false,
+        group_size: members.len(),
+        location: Default::default(),
+        node_timeout: Duration::from_secs(30),
+    });
+    options
+}
+
 /// Starts a cluster in which every node is a member of group 1, and declares a quorum queue.
 async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
     let dir = tempfile::tempdir().unwrap();
@@ -53,21 +75,9 @@ async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
         let address = listener.local_addr().unwrap().to_string();
         ClusterMember { node, address }
     }));
-    let opening = (1..).zip(listeners).map(|(node, listener)| {
-        let mut options = BrokerOptions::new(dir.path().join(format!("{node}")));
-        options.groups = 1;
-        options.cluster = Some(ClusterOptions {
-            node,
-            members: members.clone(),
-            secret: Secret::new("secret"),
-            network: Arc::new(TcpNetwork::new(listener, None)),
-            force_new_cluster: false,
-            group_size: size,
-            location: Default::default(),
-            node_timeout: Duration::from_secs(30),
-        });
-        Broker::open(options)
-    });
+    let opening = (1..)
+        .zip(listeners)
+        .map(|(node, listener)| Broker::open(member_options(&dir, node, listener, &members)));
     let brokers = futures::future::try_join_all(opening).await.unwrap();
     let is_ready = |broker: &Broker| {
         broker.readiness().is_ok() && broker.metadata().has_feature(Feature::MessageAccounting)
@@ -123,6 +133,34 @@ async fn a_leader_that_ignores_settlements_because_it_stops_confirms_no_barrier(
         "the next leader must get it"
     );
     broker.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_starting_home_serves_no_other_node_before_its_log_is_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let options = member_options(&dir, 1, listener, &[ClusterMember { node: 1, address }]);
+    let (storage, _) = storage::Storage::open(dir.path(), Default::default()).unwrap();
+    let node = Node::new(options.engine_options(), options.cluster, storage);
+    let record = QueueRecord {
+        durable: true,
+        home: NodeId(1),
+        ..transient_queue()
+    };
+    node.engine
+        .add_declared_queue(node.engine.new_queue(&record));
+    let replication = node.replication.as_ref().unwrap();
+    let is_served = || {
+        replication
+            .proxy
+            .led_queue(replication, record.id)
+            .is_some()
+    };
+
+    assert!(!is_served(), "its first watermark would never be logged");
+    node.context().groups.open(Vec::new(), |_| false);
+    assert!(is_served());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -22,15 +22,17 @@ use crate::replication::rpc::{GetRequest, Leader};
 use crate::replication::{Replication, salvage};
 
 impl Proxy {
-    /// Returns the queue if this node leads it and is not shutting down.
-    pub(in crate::replication) fn led_queue(
+    /// Returns the queue if this node leads it and can log its changes. The links are up before the
+    /// logs are open, and during the shutdown.
+    pub(crate) fn led_queue(
         &self,
         replication: &Replication,
         queue: QueueId,
     ) -> Option<Arc<Queue>> {
         let queue = replication.context().queue(queue)?;
-        let is_ending = replication.is_shutting_down.load(Ordering::Acquire);
-        (replication.queue_leader(&queue) == Leader::Local && !is_ending).then_some(queue)
+        let can_log = replication.context().groups.is_open()
+            && !replication.is_shutting_down.load(Ordering::Acquire);
+        (can_log && replication.queue_leader(&queue) == Leader::Local).then_some(queue)
     }
 
     pub(in crate::replication) fn on_call(
