@@ -42,8 +42,7 @@ impl Snapshots {
 
     /// Drops the replayed batches up to `covered`.
     pub(super) fn release_covered(&self, stream: LogStreamId, covered: u64) {
-        self.replayed_batches
-            .release(stream, |index| index <= covered);
+        self.replayed_batches.release(stream, covered);
     }
 
     pub(crate) fn keep_spare_entries(&self, entries: Vec<(LogStreamId, SpareEntries)>) {
@@ -76,17 +75,19 @@ impl Snapshots {
             .or_else(|| self.spare_batches.blob(stream, id))
     }
 
-    /// Frees the replayed batches that have been applied.
+    /// Frees the replayed batches that have been applied, or that the log has dropped.
     pub(super) fn release_replayed_batches(&self, replication: &Replication) {
         for group in replication.queue_groups() {
-            self.replayed_batches
-                .release(group.machine().stream(), |index| group.has_applied(index));
-            self.spare_batches
-                .release(group.machine().stream(), |index| {
-                    index <= cluster::ReplicaGroup::status(&**group).applied_index
-                });
-            if let Some(spare) = self.spare_entries.lock().get_mut(&group.machine().stream()) {
-                spare.release(cluster::ReplicaGroup::status(&**group).applied_index);
+            let stream = group.machine().stream();
+            let applied_index = cluster::ReplicaGroup::status(&**group).applied_index;
+            self.replayed_batches.release(stream, applied_index);
+            self.spare_batches.release(stream, applied_index);
+            if let Some(spare) = self.spare_entries.lock().get_mut(&stream) {
+                spare.release(applied_index);
+            }
+            // A member that was removed truncates its log without applying it.
+            if group.has_applied(u64::MAX) {
+                self.replayed_batches.drop_unread(stream);
             }
         }
     }

@@ -46,15 +46,23 @@ impl ReplayedBatches {
         }
     }
 
-    /// Drops the first entries, as far as they are applied.
-    pub(super) fn release(&self, stream: LogStreamId, is_applied: impl Fn(u64) -> bool) {
+    /// Drops the entries up to `applied_index`.
+    pub(super) fn release(&self, stream: LogStreamId, applied_index: u64) {
         if let Some(batches) = self.0.lock().get_mut(&stream) {
             while let Some(first) = batches
                 .first_entry()
-                .filter(|first| is_applied(*first.key()))
+                .filter(|first| *first.key() <= applied_index)
             {
                 first.remove();
             }
+        }
+    }
+
+    /// Drops the entries from which no message was read. The others stay until they are released,
+    /// because the sender of a snapshot has been told that this member needs no body for them.
+    pub(super) fn drop_unread(&self, stream: LogStreamId) {
+        if let Some(batches) = self.0.lock().get_mut(&stream) {
+            batches.retain(|_, batch| batch.blobs.is_some());
         }
     }
 
@@ -75,5 +83,34 @@ impl ReplayedBatches {
         });
         let (at, len) = *blobs.get(ordinal(id))?;
         Some(payload.slice(at as usize..at as usize + len as usize))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::batch::{BATCH_VERSION, EntryMeta, NewMessage, put_publish};
+    use crate::format::ids::entry_id;
+
+    #[test]
+    fn a_message_that_a_snapshot_may_refer_to_stays_until_its_entry_is_applied() {
+        let (batches, stream) = (ReplayedBatches::default(), LogStreamId(2));
+        let mut payload = vec![BATCH_VERSION];
+        put_publish(
+            &mut payload,
+            &EntryMeta::default(),
+            [7].into_iter(),
+            &NewMessage::EMPTY,
+        );
+        batches.put(stream, 5, payload.clone().into());
+        batches.put(stream, 6, payload.into());
+        let has = |index| batches.blob(stream, entry_id(index, 0)).is_some();
+        assert!(has(5));
+
+        batches.release(stream, 4);
+        batches.drop_unread(stream);
+        assert_eq!((has(5), has(6)), (true, false));
+        batches.release(stream, 5);
+        assert!(!has(5));
     }
 }
