@@ -54,22 +54,18 @@ struct LoggedMessage<'a> {
     len: u32,
 }
 
-/// Parses the message whose offset and length are `first`, and the rest of its run. Returns `None` if
-/// one is invalid.
-fn read_run<'a>(
+/// Parses the messages at these offsets and lengths. Returns `None` if one is invalid.
+fn parse_run<'a>(
     batch: &'a [u8],
-    first: (u32, u32),
-    commands: &mut BatchCommands<'a>,
+    spans: &[(u32, u32)],
     messages: &mut Vec<LoggedMessage<'a>>,
 ) -> Option<()> {
     let mut exchange = messages.last().map_or("", |last| last.blob.exchange);
     messages.clear();
-    let mut next = Some(first);
-    while let Some((at, len)) = next {
+    for &(at, len) in spans {
         let blob = Blob::parse_expecting(&batch[at as usize..][..len as usize], (exchange, b""))?;
         exchange = blob.exchange;
         messages.push(LoggedMessage { blob, at, len });
-        next = commands.next_similar_publish();
     }
     Some(())
 }
@@ -145,7 +141,7 @@ pub(crate) fn restore_batch(
         BatchCommands::of(&record.payload).map_err(|error| unreadable(&error.to_string()))?;
     engine.context.observe_batch(record.index, &record.payload);
     let mut publishes = 0;
-    let mut messages = Vec::new();
+    let (mut spans, mut messages) = (Vec::new(), Vec::new());
     let mut streams = StreamBatch::default();
     // Most batches concern a single queue, so the last lookup is cached.
     let mut last: Option<(u64, Option<Arc<Queue>>)> = None;
@@ -170,20 +166,11 @@ pub(crate) fn restore_batch(
                         .age_index
                         .record(record.stream, record.index, meta.published_at);
                 }
-                read_run(
-                    &record.payload,
-                    (blob_at, blob_len),
-                    &mut commands,
-                    &mut messages,
-                )
-                .ok_or_else(|| unreadable("invalid message"))?;
-                let run = LoggedRun {
-                    batch: &batch,
-                    meta: &meta,
-                    first_id: entry_id(record.index, publishes),
-                    messages: &messages,
-                };
-                publishes += messages.len();
+                spans.clear();
+                spans.extend(commands.run_from((blob_at, blob_len)));
+                let first_id = entry_id(record.index, publishes);
+                publishes += spans.len();
+                let mut is_parsed = false;
                 for target in targets.iter() {
                     let Some(queue) = live(target) else {
                         continue;
@@ -198,6 +185,16 @@ pub(crate) fn restore_batch(
                     if !is_persisted(queue.kind, meta.persistent) {
                         continue;
                     }
+                    if !std::mem::replace(&mut is_parsed, true) {
+                        parse_run(&record.payload, &spans, &mut messages)
+                            .ok_or_else(|| unreadable("invalid message"))?;
+                    }
+                    let run = LoggedRun {
+                        batch: &batch,
+                        meta: &meta,
+                        first_id,
+                        messages: &messages,
+                    };
                     queue
                         .with_state_unloaded(|state| restore_run(&queue, state, &run))
                         .transpose()?;

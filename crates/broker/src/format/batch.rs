@@ -621,6 +621,13 @@ impl<'a> BatchCommands<'a> {
         Some((at as u32, len))
     }
 
+    /// Returns `first`, which is the offset and length of the last publish's blob, and those of the
+    /// similar publishes after it.
+    #[inline(always)]
+    pub(crate) fn run_from(&mut self, first: (u32, u32)) -> impl Iterator<Item = (u32, u32)> {
+        std::iter::successors(Some(first), |_| self.next_similar_publish())
+    }
+
     fn take(&mut self, len: usize) -> Result<&'a [u8], BatchError> {
         let rest = self.batch.get(self.at..).unwrap_or_default();
         let slice = rest.get(..len).ok_or(BatchError::Truncated(self.at))?;
@@ -954,9 +961,11 @@ pub(crate) fn message_bytes(payload: &[u8]) -> usize {
     };
     let mut bytes = 0;
     while let Some(command) = commands.next() {
-        if let Ok(BatchCommand::Publish { blob_len, .. }) = command {
-            bytes += blob_len as usize;
-            while let Some((_, len)) = commands.next_similar_publish() {
+        if let Ok(BatchCommand::Publish {
+            blob_at, blob_len, ..
+        }) = command
+        {
+            for (_, len) in commands.run_from((blob_at, blob_len)) {
                 bytes += len as usize;
             }
         }
