@@ -28,7 +28,7 @@ from pathlib import Path
 
 from benchmark_kit import command
 from benchmark_kit.client import connected
-from benchmark_kit.cluster import Node, amqp_ports, free_ports, running, standalone
+from benchmark_kit.cluster import Node, amqp_ports, running_nodes
 from benchmark_kit.load import QUORUM, generate, longest_wait
 from benchmark_kit.volume import CLOUD, VOLUME_BYTES, mounted
 
@@ -257,12 +257,7 @@ def starter(options: argparse.Namespace, program: Path, directory: Path, size: i
             numbers = range(1, options.nodes + 1)
             volumes = (mounted(directory / f"node-{number}", CLOUD, size) for number in numbers)
             stalls = [stack.enter_context(volume) for volume in volumes]
-            started = (
-                running(program, directory, free_ports(options.nodes), settings=settings)
-                if options.nodes > 1
-                else standalone(program, directory, settings)
-            )
-            async with started as nodes:
+            async with running_nodes(program, directory, options.nodes, settings) as nodes:
                 await amqp_ports(nodes)
                 yield Bench(options, nodes, directory, stalls)
 

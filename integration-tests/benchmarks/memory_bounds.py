@@ -29,7 +29,7 @@ from pathlib import Path
 
 from benchmark_kit import command, scaling
 from benchmark_kit import memory_loads as loads
-from benchmark_kit.cluster import NODES, Node, amqp_ports, free_ports, running, standalone
+from benchmark_kit.cluster import NODES, Node, amqp_ports, running_nodes, standalone
 from benchmark_kit.memory_loads import Consumers, Leak, Load, Tenant, Workers
 
 SAMPLE_SECONDS = 0.5
@@ -88,11 +88,8 @@ class Memory:
         self, options: argparse.Namespace, program: Path, directory: Path
     ) -> list[str]:
         settings = [f"memory.high_watermark={self.watermark_mib}MiB"]
-        async with (
-            running(program, directory, free_ports(NODES), settings=settings)
-            if self.cluster
-            else standalone(program, directory, settings)
-        ) as nodes:
+        count = NODES if self.cluster else 1
+        async with running_nodes(program, directory, count, settings) as nodes:
             await amqp_ports(nodes)
             lines = await self.measure(options, nodes)
             if self.restart:

@@ -18,15 +18,7 @@ from pathlib import Path
 
 from benchmark_kit import command
 from benchmark_kit.client import connected
-from benchmark_kit.cluster import (
-    NODES,
-    Node,
-    amqp_ports,
-    free_ports,
-    place_leaders,
-    running,
-    standalone,
-)
+from benchmark_kit.cluster import NODES, Node, amqp_ports, place_leaders, running_nodes
 from benchmark_kit.load import run_scenario
 
 # The default of `quorum.groups`. Consecutive queues go to the groups in turn.
@@ -38,11 +30,7 @@ WARM_UP_SECONDS = 5
 @contextlib.asynccontextmanager
 async def started(program: Path, directory: Path, count: int) -> AsyncIterator[list[Node]]:
     directory.mkdir(parents=True)
-    async with (
-        running(program, directory, free_ports(count))
-        if count > 1
-        else standalone(program, directory)
-    ) as nodes:
+    async with running_nodes(program, directory, count) as nodes:
         ports = await amqp_ports(nodes)
         if count > 1:
             leaders = {f"group-{number}": number % count for number in range(GROUPS)}

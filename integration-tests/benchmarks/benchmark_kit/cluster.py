@@ -171,6 +171,15 @@ async def standalone(
         await node.process.wait()
 
 
+def running_nodes(
+    program: Path, directory: Path, count: int, settings: Sequence[str] = ()
+) -> contextlib.AbstractAsyncContextManager[list[Node]]:
+    """Like `running` on free ports. A single node is standalone."""
+    if count == 1:
+        return standalone(program, directory, settings)
+    return running(program, directory, free_ports(count), settings=settings)
+
+
 async def amqp_ports(nodes: Sequence[Node]) -> list[int]:
     """Wait until all nodes are ready."""
     return await asyncio.gather(*(node.wait_until_ready() for node in nodes))
