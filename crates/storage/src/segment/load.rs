@@ -75,10 +75,16 @@ impl SegmentStore {
                     held.writer.lock().verified = found.contents.filter(|_| has_one_segment);
                     continue;
                 }
-                let file = self.files.get(key).during("open", &self.files.path(key))?;
-                SegmentFile::new(&self.files, key, file).load_entries(&mut table)?;
+                self.check_index(key, &mut table)?;
             }
         }
+        Ok(())
+    }
+
+    /// Reads the index of a segment into `table`.
+    pub(super) fn check_index(&self, key: SegmentKey, table: &mut Vec<u8>) -> Result<()> {
+        let file = self.files.get(key).during("open", &self.files.path(key))?;
+        SegmentFile::new(&self.files, key, file).load_entries(table)?;
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //! scanned item by item, up to its end or a torn tail.
 //!
 //! Only bytes that were never synced can be torn. Invalid data below the length in the manifest, or
-//! before an item that was written after a later sync, is damage.
+//! before an item or a trailer that was written after a later sync, is damage.
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -107,7 +107,8 @@ impl SegmentFile {
     /// footer if it is intact, and otherwise from a scan of the items up to a torn tail. Returns
     /// `None` if not even the header became durable.
     pub(super) fn load_entries(&self, table: &mut Vec<u8>) -> Result<Option<Extent>> {
-        if let Some(trailer) = self.trailer()?
+        let trailer = self.trailer()?;
+        if let Some(trailer) = trailer
             && self.load_table(&trailer, table)?
         {
             table.truncate(trailer.entries_bytes() as usize);
@@ -121,6 +122,9 @@ impl SegmentFile {
             return Ok(None);
         }
         let (entries, end) = self.scan_items()?;
+        if trailer.is_some_and(|trailer| end < trailer.items_end()) {
+            return Err(self.damage(end, "invalid segment item"));
+        }
         format::encode_entries(table, &entries);
         Ok(Some(Extent { end, closed: false }))
     }

@@ -1,6 +1,6 @@
 //! Makes the intact items of a damaged segment readable again.
 //!
-//! A segment without a footer has no index but the headers of its items, so damage in it fails the
+//! A segment without an intact footer has no index but the headers of its items, so damage in it fails the
 //! load. Salvaging copies the file aside, and then closes the segment with a footer that lists its
 //! intact items. The damaged bytes stay where they are, and each step can be repeated after a crash.
 
@@ -19,7 +19,7 @@ use crate::replacement::copy_aside;
 
 impl SegmentStore {
     /// Loads the segments of a store, and leaves out the items that cannot be indexed. Logs and
-    /// returns their byte ranges.
+    /// returns their byte ranges. Call it before any item is released.
     ///
     /// The ids of those items are unknown, so the owner cannot tell them from removed ones. It must
     /// not call this for a store from which other replicas are overwritten.
@@ -30,9 +30,18 @@ impl SegmentStore {
         };
         let mut writer = held.writer.lock();
         let unloaded = held.accounting.lock().unloaded();
-        for segment in unloaded {
+        let (segments, mut table) = (held.accounting.lock().segments(), Vec::new());
+        for segment in segments {
             let key = (store, segment);
-            match self.load_segment(key, &held, &mut writer) {
+            let mut loaded = Ok(());
+            if unloaded.binary_search(&segment).is_ok() {
+                loaded = self.load_segment(key, &held, &mut writer);
+            }
+            // Loading a closed segment reads only its trailer.
+            if writer.written(segment).is_none() && !held.accounting.lock().is_dead(segment) {
+                loaded = loaded.and_then(|()| self.check_index(key, &mut table));
+            }
+            match loaded {
                 Err(StorageError::Corrupt { .. }) => {
                     damage.extend(self.salvage(key)?);
                     self.load_segment(key, &held, &mut writer)?;

@@ -427,6 +427,47 @@ fn a_strict_start_finds_damage_in_a_small_segment() {
     ));
 }
 
+/// Damages the last item of a closed segment and the start of its footer, but not the trailer. The
+/// manifest does not list that segment yet. Returns the intact items.
+fn damage_across_a_footer(disk: &SimulatedDisk) -> Vec<(u64, Location)> {
+    let mut moved = append(open(disk).segments(), STORE, 1..100);
+    let in_first = moved.partition_point(|(_, location)| location.segment == 1);
+    let (_, last) = moved.remove(in_first - 1);
+    let first = segment_names(disk).into_iter().min().unwrap();
+    disk.damage(&first, |bytes| {
+        let in_footer = bytes.len() - 100;
+        bytes[last.offset as usize..in_footer].fill(0);
+    });
+    moved
+}
+
+#[test]
+fn a_strict_start_does_not_take_damage_before_a_trailer_for_a_torn_write() {
+    let disk = SimulatedDisk::default();
+    damage_across_a_footer(&disk);
+    assert!(matches!(
+        open_strictly(&disk),
+        Err(StorageError::Corrupt { .. })
+    ));
+}
+
+#[test]
+fn damage_across_an_item_and_its_footer_costs_only_that_item() {
+    for has_tried_to_load in [false, true] {
+        let disk = SimulatedDisk::default();
+        let intact = damage_across_a_footer(&disk);
+        let storage = open(&disk);
+        let segments = storage.segments();
+        if has_tried_to_load {
+            assert!(segments.spans(STORE).is_err());
+        }
+        assert_eq!(segments.load_intact(STORE).unwrap().len(), 1);
+        assert_eq!(found(segments, STORE), expected(&intact));
+        assert_eq!(segments.usage(STORE).live_items, intact.len() as u64);
+        segments.check_invariants();
+    }
+}
+
 #[test]
 fn a_small_store_is_loaded_without_a_read_after_a_strict_start() {
     let disk = SimulatedDisk::default();

@@ -325,14 +325,13 @@ impl Unloaded {
         checkpoint: &CheckpointState,
     ) -> Result<bool, StorageError> {
         if self.unread.is_none() {
-            self.skip_damage_of_only_copy()?;
             if let Some(items) = self.segments.recover_verified(self.store) {
                 (self.items, self.unread) = (items, Some(Vec::new()));
                 self.count_loaded_segment();
                 self.sort_and_release_dead(checkpoint);
                 return Ok(true);
             }
-            let mut spans = self.segments.spans(self.store)?;
+            let mut spans = self.read_spans()?;
             spans.sort_unstable_by_key(|span| Reverse(span.first_id));
             self.unread = Some(spans);
         }
@@ -380,11 +379,12 @@ impl Unloaded {
         }
     }
 
-    /// Lets a queue without replicas continue with its intact messages. A replica must fail to load
+    /// After damage, a queue without replicas continues with its intact messages. A replica must fail
     /// instead: it could lead, and its snapshots would delete the missing messages everywhere.
-    fn skip_damage_of_only_copy(&self) -> Result<(), StorageError> {
-        if self.driver.is_replicated() {
-            return Ok(());
+    fn read_spans(&self) -> Result<Vec<SegmentSpan>, StorageError> {
+        match self.segments.spans(self.store) {
+            Err(StorageError::Corrupt { .. }) if !self.driver.is_replicated() => {}
+            spans => return spans,
         }
         let damaged_ranges = self.segments.load_intact(self.store)?.len() as u64;
         if damaged_ranges > 0
@@ -393,7 +393,7 @@ impl Unloaded {
         {
             queue.count_outside_balance(&context, RemovalReason::Unreadable, damaged_ranges);
         }
-        Ok(())
+        self.segments.spans(self.store)
     }
 
     /// Keeps the items that are live according to the checkpoint.
