@@ -20,7 +20,8 @@ use integration_tests::{
 use crate::delay_proxy::DelayProxy;
 use crate::delivery_counts::count;
 use crate::host::Machines;
-use crate::local_cluster::{NODES, SHORT_NODE_TIMEOUT, TestCluster, others};
+use crate::local_cluster::{NODES, SHORT_NODE_TIMEOUT, TestCluster, name_of, others};
+use crate::replicas::members;
 
 /// The node that is paused, cut off or ended.
 const SILENT: u64 = 3;
@@ -474,6 +475,40 @@ fn messages_that_a_cut_off_home_confirms_for_a_deleted_queue_become_dead_letters
     });
     other.expect_ready(DEAD_LETTERS, 10);
     assert_eq!(other.take_all(DEAD_LETTERS), texts(0..10));
+    assert_eq!(other.ready("orders"), 0);
+}
+
+/// The queues' only member keeps leading while it is cut off from the metadata.
+#[test]
+fn a_cut_off_leader_does_not_confirm_into_a_deleted_quorum_queue() {
+    let Some(cluster) = TestCluster::in_own_network(Machines::default()) else {
+        return;
+    };
+    let (publisher, other) = (cluster.channel(SILENT), cluster.channel(1));
+    for queue in ["orders", "kept"] {
+        let single = QueueSpec::quorum(queue).argument("x-quorum-initial-group-size", 1);
+        // Just after the start, the queue gets an ordinary group if no reserved one has a leader.
+        expect_soon("the members", &[name_of(SILENT)].into(), || {
+            publisher.delete(queue);
+            publisher.declare(&single);
+            members(&cluster.http(SILENT), queue)
+        });
+    }
+    declare(&cluster, 1, &QueueSpec::quorum("replicated"));
+    cluster.expect_voters(["replicated".to_owned()].into_iter());
+    publisher.confirm_select();
+    for node in others(SILENT) {
+        cluster.net().partition(SILENT, node);
+    }
+    other.delete("orders");
+    other.declare(&QueueSpec::durable("orders"));
+    for queue in ["orders", "kept"] {
+        publisher.publish(&Publication::to_queue(queue, "late"));
+    }
+    cluster.channel(SILENT).expect_ready("kept", 1);
+
+    cluster.net().heal();
+    assert_eq!(publisher.outcomes(), [(1, false), (2, true)]);
     assert_eq!(other.ready("orders"), 0);
 }
 

@@ -122,6 +122,7 @@ pub(crate) struct Replication {
     disputes: comparison::disputes::Disputes,
     epochs: epochs::Epochs,
     deletions: deletion::Deletions,
+    unleased_batches: remote_outcomes::UnleasedBatches,
 
     pub(crate) lease: Lease,
     pub(crate) gossip: Arc<Gossip>,
@@ -175,6 +176,7 @@ impl Replication {
             running_comparison: Default::default(),
             epochs: Default::default(),
             deletions: Default::default(),
+            unleased_batches: Default::default(),
 
             lease: Lease::default(),
             gossip: Arc::default(),

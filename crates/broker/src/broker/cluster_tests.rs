@@ -317,6 +317,57 @@ fn session_options(outbox: Arc<Confirms>) -> SessionOptions {
     }
 }
 
+fn empty_message_to(queue: &str) -> Publish<'_> {
+    Publish {
+        exchange: "",
+        routing_key: queue.as_bytes(),
+        mandatory: false,
+        immediate: false,
+        properties: &[0, 0],
+        body: b"",
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cut_off_leader_confirms_only_once_it_knows_that_the_queue_exists() {
+    let (_dir, broker, deleted) = leader_of_a_queue().await;
+    let replication = broker.node().replication.clone().unwrap();
+    let declaration = declare_quorum_queue("kept", Vec::new());
+    broker.apply(&declaration).await.unwrap();
+    let confirms = Arc::new(Confirms::default());
+    let session = broker
+        .open_session(session_options(confirms.clone()))
+        .unwrap();
+    let mut channel = session.open_channel(1).unwrap();
+    channel.confirm_select().unwrap();
+    until("the node is cut off", || {
+        replication.lease.set_withheld(&replication, true);
+        replication.lease.is_cut_off()
+    })
+    .await;
+    for queue in ["q", "kept"] {
+        channel.publish(empty_message_to(queue)).unwrap();
+    }
+    channel.end_turn();
+    let queues = broker.node().context().all_queues();
+    until("the messages are committed", || {
+        let has_one = |queue: &Arc<Queue>| queue.declare_ok_counts().0 == 1;
+        queues.iter().all(has_one)
+    })
+    .await;
+
+    broker
+        .remove_queue(deleted.id, QueueDeleteReason::Deleted)
+        .await
+        .unwrap();
+    assert!(confirms.0.lock().is_empty());
+    replication.lease.set_withheld(&replication, false);
+    until("both are answered", || confirms.0.lock().len() == 2).await;
+    assert_eq!(*confirms.0.lock(), [false, true]);
+    drop((channel, session));
+    broker.shutdown().await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_refuses_what_it_routed_to_a_deleted_queue_while_it_was_cut_off() {
     let (_dir, broker, queue) = leader_of_a_queue().await;
@@ -333,14 +384,7 @@ async fn a_leader_refuses_what_it_routed_to_a_deleted_queue_while_it_was_cut_off
         replication.lease.is_cut_off()
     })
     .await;
-    let message = Publish {
-        exchange: "",
-        routing_key: b"q",
-        mandatory: false,
-        immediate: false,
-        properties: &[0, 0],
-        body: b"",
-    };
+    let message = empty_message_to("q");
     confirming.publish(message).unwrap();
     transactional.publish(message).unwrap();
 

@@ -4,7 +4,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use broker_core::channel::PublishOutcome;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, Settlement};
 use bytes::Bytes;
@@ -17,10 +16,10 @@ use super::Replication;
 use super::comparison::GroupComparison;
 use super::failover::lost_results::LostResults;
 use super::failover::resync::Resync;
+use super::remote_outcomes::AnsweredBatch;
 use super::snapshot::backoff::SnapshotBackoff;
 use crate::base::clock;
 use crate::engine::apply::QueueGroupMachine;
-use crate::engine::complete;
 use crate::engine::restore::restore_batch;
 use crate::format::batch::{self, BatchCommand, BatchCommands, message_bytes, publishes_max};
 use crate::format::ids::{ENTRY_ID_MAX, group_of};
@@ -82,7 +81,7 @@ impl ReplicatedGroup {
         }
     }
 
-    /// Releases what this node holds for a batch that another node has committed.
+    /// Records that another node has committed a batch of this node.
     fn record_remote_commit(
         &self,
         replication: &Replication,
@@ -90,7 +89,6 @@ impl ReplicatedGroup {
         completions: &[Completion],
     ) {
         let engine = &replication.engine;
-        engine.drain_backlog(group_of(self.stream()), message_bytes(payload));
         engine.mark_removals_committed(self.stream(), completions);
         self.complete_as_non_member(replication, payload);
     }
@@ -99,71 +97,57 @@ impl ReplicatedGroup {
     fn apply_entry(
         &self,
         replication: &Replication,
-        entry: &CommittedEntry,
-        completions: &[Completion],
+        entry: CommittedEntry,
+        completions: Vec<Completion>,
     ) -> Bytes {
-        replication
-            .engine
-            .mark_removals_committed(self.stream(), completions);
-        if !completions.is_empty() && replication.lease.was_cut_off_recently() {
-            self.apply_after_cut_off(replication, entry, completions);
+        let engine = &replication.engine;
+        engine.mark_removals_committed(self.stream(), &completions);
+        if completions.is_empty() {
+            return outcome::encode(&self.apply_and_answer(replication, &entry));
+        }
+        if entry.leading && !replication.lease.was_cut_off_recently() {
+            engine.apply_batch(self.stream(), &entry, &completions, |_| {});
             return Bytes::new();
         }
+        let mut answer = self.apply_and_answer(replication, &entry);
+        if engine.context.failure.has_failed() {
+            engine.reject_unapplied(self.stream(), &entry.payload, &completions);
+            return Bytes::new();
+        }
+        // A leader that has stepped down marks no deleted queues, so they are always looked up again.
+        answer.push(outcome::UNLEASED);
+        replication.complete_batch(AnsweredBatch {
+            group: group_of(self.stream()),
+            payload: entry.payload,
+            completions,
+            answer,
+        });
+        Bytes::new()
+    }
+
+    /// Applies a committed batch without reporting its outcomes, and returns the answer to it
+    /// (`format::outcome`). That of a follower is empty.
+    fn apply_and_answer(&self, replication: &Replication, entry: &CommittedEntry) -> Vec<u32> {
         if !entry.leading {
             self.apply_as_follower(replication, entry);
-            if replication.context().failure.has_failed() {
-                replication
-                    .engine
-                    .reject_unapplied(self.stream(), &entry.payload, completions);
-            } else if !completions.is_empty() {
-                replication
-                    .engine
-                    .drain_backlog(group_of(self.stream()), message_bytes(&entry.payload));
-                complete::report_outcomes(&replication.engine, completions, |_| {
-                    PublishOutcome::Stored
-                });
-            }
-            return Bytes::new();
+            return Vec::new();
         }
+        // The lease must be held before the queues are looked up.
+        let is_unleased = replication.has_epochs() && !replication.lease.is_up_to_date();
         if entry.forwarded {
             apply_previous_leader_commands(replication, &entry.payload);
         }
         let answer = replication
             .engine
-            .apply_batch(self.stream(), entry, completions, |queue| {
+            .apply_batch(self.stream(), entry, &[], |queue| {
                 if entry.forwarded {
                     replication.broadcast_depth(queue);
                 }
             });
-        if !completions.is_empty() {
-            return Bytes::new();
-        }
         let all = || Vec::from_iter(0..publishes_max(&entry.payload) as u32);
-        outcome::encode(&answer.unwrap_or_else(all))
-    }
-
-    /// Applies a batch that this node may have routed while it was cut off. It has become the leader
-    /// since, but the outcomes follow the same rule as if another node had applied it.
-    fn apply_after_cut_off(
-        &self,
-        replication: &Replication,
-        entry: &CommittedEntry,
-        completions: &[Completion],
-    ) {
-        let (engine, payload) = (&replication.engine, &entry.payload);
-        let mut answer = outcome::decode(&self.apply_entry(replication, entry, &[]));
-        if engine.context.failure.has_failed() {
-            return engine.reject_unapplied(self.stream(), payload, completions);
-        }
-        // A leader that has stepped down again gives no answer.
-        let is_deleted = |queue| !engine.context.has_queue(QueueId(queue));
-        for (position, targets) in (0..).zip(batch::publish_targets(payload)) {
-            if targets.iter().any(is_deleted) {
-                answer.push(position | outcome::QUEUE_DELETED);
-            }
-        }
-        engine.drain_backlog(group_of(self.stream()), message_bytes(payload));
-        replication.report_remote_outcomes(completions, &answer);
+        let mut answer = answer.unwrap_or_else(all);
+        answer.extend(is_unleased.then_some(outcome::UNLEASED));
+        answer
     }
 
     /// Applies a committed batch as a follower, which records the leader's decisions and runs no
@@ -228,10 +212,10 @@ impl StateMachine for ReplicatedGroup {
         let context = replication.context();
         context.activity.record();
         if context.preload.is_finished() {
-            return self.apply_entry(&replication, &entry, &completions);
+            return self.apply_entry(&replication, entry, completions);
         }
         // A batch may have to read the segments of a thousand queues first.
-        context.over_all_queues(|| self.apply_entry(&replication, &entry, &completions))
+        context.over_all_queues(|| self.apply_entry(&replication, entry, completions))
     }
 
     fn abandon(&self, payload: Bytes, completions: Vec<Completion>, why: Abandoned) {
@@ -252,7 +236,12 @@ impl StateMachine for ReplicatedGroup {
     fn committed_remotely(&self, payload: Bytes, completions: Vec<Completion>, response: Bytes) {
         if let Some(replication) = self.replication().filter(|_| !completions.is_empty()) {
             self.record_remote_commit(&replication, &payload, &completions);
-            replication.report_remote_outcomes(&completions, &outcome::decode(&response));
+            replication.complete_batch(AnsweredBatch {
+                group: group_of(self.stream()),
+                payload,
+                completions,
+                answer: outcome::decode(&response),
+            });
         }
     }
 
@@ -264,6 +253,9 @@ impl StateMachine for ReplicatedGroup {
     ) {
         if let Some(replication) = self.replication().filter(|_| !completions.is_empty()) {
             self.record_remote_commit(&replication, &payload, &completions);
+            replication
+                .engine
+                .drain_backlog(group_of(self.stream()), message_bytes(&payload));
             self.lost_results.add(payload, completions, proposed_at);
         }
     }

@@ -3,13 +3,33 @@
 //! That node answers with a list of marked positions (`format::outcome`). A message whose queue has
 //! been deleted counts as stored, because it was routed before the deletion. That is not certain if
 //! this node was cut off: the queue may have been deleted long before, and its name declared again.
+//!
+//! If the applying node had no lease either, neither node knows of such a deletion. The outcomes then
+//! wait until this node has a lease, and so has applied every deletion that was acknowledged before the
+//! publish. They are rejections if the node goes out of service or stops first.
 
 use broker_core::channel::PublishOutcome;
+use broker_core::metadata::{GroupId, QueueId};
+use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::Replication;
 use crate::engine::complete;
-use crate::format::outcome::{LOST, QUEUE_DELETED};
+use crate::format::batch::{message_bytes, publish_targets};
+use crate::format::outcome::{LOST, QUEUE_DELETED, UNLEASED};
 use crate::log::completion::Completion;
+
+/// A committed batch of this node, and the answer to it.
+pub(super) struct AnsweredBatch {
+    pub(super) group: Option<GroupId>,
+    pub(super) payload: Bytes,
+    pub(super) completions: Vec<Completion>,
+    pub(super) answer: Vec<u32>,
+}
+
+/// The batches whose outcomes wait for a lease. They stay in the write backlog, which bounds them.
+#[derive(Default)]
+pub(super) struct UnleasedBatches(Mutex<Vec<AnsweredBatch>>);
 
 /// The sorted positions of the messages that are not confirmed.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -45,6 +65,51 @@ impl Replication {
         if let Some(channel) = completion.plain_publisher().filter(|_| self.has_epochs()) {
             channel.close_for_loss();
         }
+    }
+
+    /// Reports the outcomes of a batch, unless they must wait for a lease.
+    pub(super) fn complete_batch(&self, mut batch: AnsweredBatch) {
+        let is_unleased = batch.answer.contains(&UNLEASED);
+        batch.answer.retain(|entry| *entry != UNLEASED);
+        // Barriers and direct replies have no queue.
+        let has_queues = || publish_targets(&batch.payload).any(|own| own.iter().len() > 0);
+        if is_unleased && self.lease.was_cut_off_recently() && has_queues() {
+            self.unleased_batches.0.lock().push(batch);
+            self.complete_unleased_batches();
+        } else {
+            self.report_batch(&batch);
+        }
+    }
+
+    /// Reports the outcomes that wait for a lease, if they can be decided now. Called on each tick.
+    pub(super) fn complete_unleased_batches(&self) {
+        let mut waiting = self.unleased_batches.0.lock();
+        if waiting.is_empty() {
+            return;
+        }
+        let has_lease = self.lease.is_up_to_date();
+        if !has_lease && self.has_epochs() && !self.is_out_of_service() && !self.is_stopping() {
+            return;
+        }
+        let batches = std::mem::take(&mut *waiting);
+        drop(waiting);
+        // While a node runs release 0.3.0, nothing would end the wait.
+        let is_known = has_lease || !self.has_epochs();
+        let may_be_deleted = |queue| !is_known || !self.context().has_queue(QueueId(queue));
+        for mut batch in batches {
+            for (position, targets) in (0..).zip(publish_targets(&batch.payload)) {
+                if targets.iter().any(may_be_deleted) {
+                    batch.answer.push(position | QUEUE_DELETED);
+                }
+            }
+            self.report_batch(&batch);
+        }
+    }
+
+    fn report_batch(&self, batch: &AnsweredBatch) {
+        self.engine
+            .drain_backlog(batch.group, message_bytes(&batch.payload));
+        self.report_remote_outcomes(&batch.completions, &batch.answer);
     }
 
     pub(super) fn report_remote_outcomes(&self, completions: &[Completion], answer: &[u32]) {

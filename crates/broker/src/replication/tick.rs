@@ -33,6 +33,7 @@ impl Replication {
         if self.lease.is_up_to_date() {
             self.engine.send_postponed_dead_letters();
         }
+        self.complete_unleased_batches();
         for group in self.queue_groups() {
             group.machine().lost_results.tick(self);
         }

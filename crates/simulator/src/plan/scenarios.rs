@@ -44,6 +44,8 @@ pub(crate) enum Scenario {
     Migration,
     /// A queue is deleted and declared again while a node with publishers is cut off.
     StaleRoute,
+    /// The same, but that node is the queue's only member, and keeps leading it.
+    StaleLeader,
     /// Two nodes are lost while a new replica group gets its members.
     LossWhileGrowing,
     /// A shovel waits for many consumer timeouts of a source with a low delivery limit.
@@ -95,6 +97,7 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
         (Load::Usual, _) => {
             let own = [
                 (7, StaleRoute),
+                (3, StaleLeader),
                 (1, DamagedBatch),
                 (1, UnreachableLeader),
                 (2, Overload),
@@ -130,7 +133,10 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
             settings.journal_file_bytes = choices.pick(&[1, 4]) << 20;
         }
     }
-    if scenario == StaleRoute {
+    if scenario == StaleLeader {
+        plan.group_size = 1;
+    }
+    if matches!(scenario, StaleRoute | StaleLeader) {
         // The node is stale only from the return of its links until it has caught up.
         plan.publish_interval = choices.millis(30..80);
         plan.queues.retain(|queue| queue.consumers() == 0);
@@ -219,6 +225,10 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
             };
             (vec![only], vec![Action::Redeclare])
         }
+        Scenario::StaleLeader => (
+            vec![stage(Site::East, DefaultExchange, &[], None)],
+            vec![Action::Redeclare],
+        ),
         Scenario::DamagedSegments => {
             let hop = choices.pick(&[
                 Hop::Shovel,
@@ -263,13 +273,15 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
     };
     Some(Pipeline {
         publishing: match scenario {
-            Scenario::StaleRoute => choices.pick(Publishing::value_variants()),
+            Scenario::StaleRoute | Scenario::StaleLeader => {
+                choices.pick(Publishing::value_variants())
+            }
             _ => Publishing::Confirms,
         },
         stages,
         actions,
         action_time: match scenario {
-            Scenario::StaleRoute => choices.millis(3_000..4_000),
+            Scenario::StaleRoute | Scenario::StaleLeader => choices.millis(3_000..4_000),
             Scenario::LatePurge => choices.millis(100..400),
             _ => choices.millis(300..1_500),
         },
@@ -346,6 +358,10 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
                 Duration::ZERO..seconds(7),
                 Fault::Network(shape, LinkFault::Refuse),
             ));
+        }
+        Scenario::StaleLeader => {
+            let partition = Fault::Network(Shape::Split(vec![0]), LinkFault::Refuse);
+            faults.push((Duration::ZERO..seconds(12), partition));
         }
         Scenario::Overload => {
             let speed = VolumeSpeed {

@@ -27,7 +27,7 @@ use crate::engine::transient::TransientBatch;
 use crate::format::batch::{
     BatchCommand, BatchCommands, BatchError, Blob, message_bytes, publishes_max,
 };
-use crate::format::outcome::{LOST, QUEUE_DELETED};
+use crate::format::outcome::{LOST, QUEUE_DELETED, UNLEASED};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::log::remote_group_id;
 use crate::queue::Queue;
@@ -35,6 +35,7 @@ use crate::queue::observer::QueueEvent;
 use crate::replication::Replication;
 use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 use crate::replication::protocol::Wire;
+use crate::replication::remote_outcomes::AnsweredBatch;
 
 /// A stand-in for a replica group that forwards batches to the classic queues of one other node. It
 /// has no log of its own, because the other node logs the messages.
@@ -234,13 +235,15 @@ impl Proxy {
         received: &ReceivedBatch,
     ) {
         let (number, batch) = (received.number, &received.payload[..]);
+        // A home that is cut off keeps the messages of a deleted queue (`engine::unleased`).
+        let is_unleased = replication.has_epochs() && replication.lease.is_catching_up();
         // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(RemoteBatchReceipt {
             replication: replication.weak_self.clone(),
             from,
             number,
             pending: AtomicU32::new(1),
-            rejected: Mutex::default(),
+            rejected: Mutex::new(Vec::from_iter(is_unleased.then_some(UNLEASED))),
             limited: Mutex::default(),
         });
         let mut place = 0;
@@ -341,12 +344,13 @@ impl Proxy {
     ) {
         let sent = self.remote_batches.waiting.lock().remove(&number);
         let Some(sent) = sent else { return };
-        let group = Some(remote_group_id(sent.group.to));
-        replication
-            .engine
-            .drain_backlog(group, message_bytes(&sent.payload));
         on_remote_batch_completed(&replication.engine, &sent.payload);
-        replication.report_remote_outcomes(&sent.completions, refused);
+        replication.complete_batch(AnsweredBatch {
+            group: Some(remote_group_id(sent.group.to)),
+            payload: sent.payload,
+            completions: sent.completions,
+            answer: refused.to_vec(),
+        });
         sent.group.on_batch_completed();
     }
 
