@@ -84,6 +84,30 @@ fn a_requeue_counts_although_its_leader_dies_before_reading_it() {
 }
 
 #[test]
+fn a_node_that_stops_during_an_election_leaves_its_settlements_with_the_next_leader() {
+    let mut cluster = TestCluster::of_nodes(3, &["quorum.groups=1"]);
+    cluster.channel(1).declare(&QueueSpec::quorum("q"));
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    let leader = cluster.leader("q", 1);
+    let [stopping, staying] = others(leader);
+    let (holder, survivor) = (cluster.channel(stopping), cluster.channel(staying));
+    holder.put_all("q", ["acked", "held"]);
+    holder.consume(&ConsumerSpec::of("q"));
+    let held = holder.expect_deliveries(2);
+    // After this check, the deliveries are old enough for a new leader to know of them.
+    holder.expect_no_delivery();
+
+    cluster.node(leader).pause();
+    holder.ack(&held[0]);
+    holder.sync();
+    cluster.terminate_nodes(&[stopping]);
+    cluster.kill(leader);
+    cluster.restart(&[stopping]);
+    let again = survivor.get_soon("q");
+    assert_eq!((again.text(), count(&again)), ("held".into(), 0));
+}
+
+#[test]
 fn a_requeue_just_before_or_after_a_move_of_the_leader_counts_once() {
     let cluster = TestCluster::start();
     let client = cluster.channel(1);

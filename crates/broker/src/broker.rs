@@ -571,6 +571,10 @@ impl Broker {
         let streams = Vec::from_iter(streams.map(|(queue, _)| queue));
         self.node.commit_named_offsets(&streams).await;
         if let Some(replication) = &self.node.replication {
+            replication
+                .failover
+                .wait_for_all_settlements(replication)
+                .await;
             replication.leave().await;
             replication
                 .membership

@@ -206,7 +206,5 @@ fn was_held_at_stop(timeline: &Timeline, previous: &Delivery<'_>, next: &Deliver
     previous.settled.is_none()
         && closed_at < to
         && timeline.faults_during(from..to) == 1
-        // A resize is recorded as one fault, but kills a node before it stops others.
-        && !timeline.has_lost_leader(previous.entry.queue, from..closed_at)
         && !timeline.may_miss_delivery(previous.entry.queue, around_close)
 }

@@ -388,19 +388,16 @@ fn a_delivery_that_a_stop_or_a_drain_ends_does_not_count() {
     redelivered(stopped.clone().fault(1), 2).violates(&[]);
     redelivered(stopped.connect(4).then(Event::Closing(4)), 2).violates(&[]);
 
-    let after_a_crash = |node| {
-        History::of(Queue::NoExchange)
-            .led_by(1)
-            .confirmed(1)
-            .steps(2, 1, &[again(1)])
-            .fault(2)
-            .then(Event::Ended(node))
-            .wait(1)
-            .then(Event::ClosedByOperator(2))
-            .then(Event::Closing(2))
-    };
-    redelivered(after_a_crash(1), 2).violates(&[]);
-    redelivered(after_a_crash(4), 2).violates(&[Check::StopCount]);
+    let without_a_leader = History::of(Queue::NoExchange)
+        .led_by(1)
+        .confirmed(1)
+        .steps(2, 1, &[again(1)])
+        .fault(2)
+        .then(Event::Ended(1))
+        .wait(1)
+        .then(Event::ClosedByOperator(2))
+        .then(Event::Closing(2));
+    redelivered(without_a_leader, 2).violates(&[Check::StopCount]);
 }
 
 #[test]

@@ -279,6 +279,13 @@ impl SettlementBuffer {
         }
     }
 
+    /// Returns the latest buffered run of each group.
+    fn last_runs(&self) -> LastSettlements {
+        let groups = self.groups.iter().filter(|own| !own.runs.is_empty());
+        let last = groups.map(|own| (*own.key(), own.first_seq + own.runs.len() as u64 - 1));
+        LastSettlements(last.collect())
+    }
+
     /// Drops the runs that a committed barrier covers.
     pub(super) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
         let Some(mut own) = self.groups.get_mut(&group) else {
@@ -442,6 +449,13 @@ impl Failover {
             self.tick_settlements(replication);
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`Self::wait_for_settlements`], for those of all channels. A node that stops calls this
+    /// before it ends its epoch, which would count the deliveries of its clients as lost.
+    pub(crate) async fn wait_for_all_settlements(&self, replication: &Replication) {
+        let last = self.settlement_buffer.last_runs();
+        self.wait_for_settlements(replication, &last).await;
     }
 
     /// Requests barriers from the leaders, and replays the settlements that they have not received.

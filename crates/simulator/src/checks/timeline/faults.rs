@@ -57,14 +57,9 @@ impl Timeline {
 
     /// Returns whether the process of a classic queue's home has ended in this time.
     pub(in crate::checks) fn has_lost_home(&self, queue: Queue, time: Range<Duration>) -> bool {
-        queue.is_classic() && self.has_lost_leader(queue, time)
-    }
-
-    /// Returns whether the process of the queue's leader or home has ended in this time.
-    pub(in crate::checks) fn has_lost_leader(&self, queue: Queue, time: Range<Duration>) -> bool {
-        let leaders = self.leaders_of(queue, &time);
+        let homes = self.leaders_of(queue, &time);
         let mut exits = self.exits.iter();
-        exits.any(|(at, node)| time.contains(at) && leaders.contains(node))
+        queue.is_classic() && exits.any(|(at, node)| time.contains(at) && homes.contains(node))
     }
 
     /// Returns whether another node had replaced this one as the queue's leader by this time.
