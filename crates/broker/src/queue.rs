@@ -75,7 +75,7 @@ use self::history::Initiator;
 use self::log_throttle::LogThrottles;
 use self::removal::QueueRemovals;
 use self::scratch::ScratchLists;
-use self::segments::lazy_load::{StateGuard, Unloaded};
+use self::segments::lazy_load::Unloaded;
 use self::segments::read_ahead::{FetchEnd, ReadAhead};
 use crate::base::clock;
 use crate::base::limits::{DISPATCH_SLICE, DISPATCH_SLICE_BYTES};
@@ -93,7 +93,7 @@ use crate::stream::Stream;
 
 pub(crate) use self::consumers::AttachKind;
 pub(crate) use self::enqueue::IncomingRun;
-pub(crate) use self::segments::lazy_load::StateLock;
+pub(crate) use self::segments::lazy_load::{StateGuard, StateLock};
 pub(crate) use self::segments::unreadable::UnreadableDelivery;
 
 /// How commands reach a queue.
@@ -381,7 +381,10 @@ impl Queue {
 
     /// Like `with_state`, but does not load the queue's segments first. Recovery uses it so that
     /// unused queues stay unloaded.
-    pub(crate) fn with_state_unloaded<R>(&self, f: impl FnOnce(&mut QueueState) -> R) -> Option<R> {
+    pub(crate) fn with_state_unloaded<R>(
+        &self,
+        f: impl FnOnce(&mut StateGuard<'_>) -> R,
+    ) -> Option<R> {
         self.lock_unloaded().map(|mut state| f(&mut state))
     }
 

@@ -33,6 +33,14 @@ impl HeldQueueLock {
         count_locks(1);
         Self(())
     }
+
+    /// Runs `work`, for which the caller has released the lock.
+    pub(crate) fn while_released<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        count_locks(-1);
+        let result = work();
+        count_locks(1);
+        result
+    }
 }
 
 impl Drop for HeldQueueLock {
@@ -42,18 +50,9 @@ impl Drop for HeldQueueLock {
     }
 }
 
-/// The one exemption: after a start, a queue reads its index under its own lock. No command can be
-/// applied to it before that, so its users would wait just as long without the lock.
-pub(crate) fn while_loading_queue<T>(load: impl FnOnce() -> T) -> T {
-    count_locks(-1);
-    let loaded = load();
-    count_locks(1);
-    loaded
-}
-
 fn wait_for_disk<T>(work: impl FnOnce() -> T) -> T {
     debug_assert!(
-        QUEUE_LOCKS.get() <= 0,
+        QUEUE_LOCKS.get() == 0,
         "a file is read or synced under a queue's lock"
     );
     offload::blocking(work)
@@ -176,8 +175,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = GuardedDisk(Arc::new(storage::RealDisk));
         let file = disk.create_unnamed(dir.path()).unwrap();
-        let _held = HeldQueueLock::record();
-        while_loading_queue(|| {});
+        let mut held = HeldQueueLock::record();
+        held.while_released(|| {});
         file.read_at(&mut [0], 0).unwrap();
     }
 }

@@ -15,7 +15,7 @@ use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::entry_id;
 use crate::format::message_ref::ResidentBatch;
 use crate::queue::admission::Load;
-use crate::queue::{Queue, QueueRole, QueueState, resident};
+use crate::queue::{Queue, QueueRole, StateGuard, resident};
 
 /// Restores a queue from its checkpoint. Its segments are loaded only when they are needed. Must be
 /// called before the queue is registered.
@@ -72,7 +72,7 @@ fn parse_run<'a>(
 
 fn restore_run(
     queue: &Queue,
-    state: &mut QueueState,
+    state: &mut StateGuard<'_>,
     run: &LoggedRun<'_>,
 ) -> Result<(), StorageError> {
     let LoggedRun { batch, meta, .. } = *run;

@@ -70,7 +70,7 @@ use crate::format::batch::Blob;
 use crate::format::ids::{METADATA_STORE, entry_id, first_id_after, stream_of, stream_of_control};
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::log::CommitStatus;
-use crate::queue::{Queue, QueueState};
+use crate::queue::{Queue, QueueState, StateGuard};
 use crate::resources::memory::ENTRY_BYTES;
 use crate::session::node::{Node, WeakNode};
 use crate::stream::Stream;
@@ -273,7 +273,7 @@ impl Owner for StoreOwner {
         let queue = self.queue(store)?;
         let group = queue.driver.group()?;
         // Without the logged removal, a start would not know whether to remember a message's key.
-        let has_keys = |state: &mut QueueState| {
+        let has_keys = |state: &mut StateGuard<'_>| {
             let settings = state.machine.work_settings();
             settings.is_some_and(|settings| settings.deduplication.is_some())
         };

@@ -21,7 +21,7 @@ use crate::format::batch::RemovalRequest;
 use crate::format::message_ref::MessageRef;
 use crate::queue::context::QueueContext;
 use crate::queue::observer::QueueEvent;
-use crate::queue::{Deferred, Queue, QueueState};
+use crate::queue::{Deferred, Queue, StateGuard};
 use crate::stats::history::{REMOVALS_KEPT_MAX, RemovalCause};
 
 /// How many results a node remembers. A request is repeated only within seconds.
@@ -243,7 +243,7 @@ impl Queue {
     pub(crate) fn remove_committed(
         &self,
         context: &QueueContext,
-        state: &mut QueueState,
+        state: &mut StateGuard<'_>,
         id: EntryId,
     ) -> Result<bool, StorageError> {
         state.load_below(id.0.saturating_add(1))?;

@@ -6,12 +6,15 @@
 //!
 //! The machine needs its entries in id order. Messages that were flushed earlier have lower ids,
 //! unless they were paged out before their journal file was flushed. So replay calls
-//! [`QueueState::load_below`] before it applies a command, which merges the segments and the
+//! [`StateGuard::load_below`] before it applies a command, which merges the segments and the
 //! journal by id.
 //!
 //! A replicated queue's log is reapplied only when a leader reports it committed. That can be long
 //! after all segments were loaded, and no entry can then be inserted before theirs. Code that
 //! writes a message to such a queue's segments must therefore also write all older live messages.
+//!
+//! The queue's lock is released for each read (`index_reader`). One thread reads at a time, and merges
+//! its items before the next may read, so no thread can take the queue for complete too early.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -19,12 +22,12 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use broker_core::metadata::QueueId;
-use broker_core::queue::{Entry, EntryId, RemovalReason, WorkRecord};
+use broker_core::queue::{Entry, EntryId, WorkRecord};
 use parking_lot::{Mutex, MutexGuard};
-use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
+use storage::{RecoveredItem, SegmentStore, StorageError, StoreId};
 
-use crate::base::guarded_disk::{HeldQueueLock, while_loading_queue};
+use super::index_reader::IndexReader;
+use crate::base::guarded_disk::HeldQueueLock;
 use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
 use crate::format::checkpoint::{CheckpointState, QueueCheckpoint};
@@ -41,7 +44,7 @@ pub(crate) struct StateLock(Mutex<QueueState>);
 /// A locked queue. Its thread must not wait for the disk: see `base::guarded_disk`.
 pub(crate) struct StateGuard<'a> {
     state: MutexGuard<'a, QueueState>,
-    _held: HeldQueueLock,
+    held: HeldQueueLock,
 }
 
 impl Deref for StateGuard<'_> {
@@ -79,11 +82,11 @@ impl StateLock {
     pub(crate) fn lock_unloaded(&self) -> StateGuard<'_> {
         StateGuard {
             state: self.0.try_lock().unwrap_or_else(|| self.lock_contended()),
-            _held: HeldQueueLock::record(),
+            held: HeldQueueLock::record(),
         }
     }
 
-    /// The holder may be loading the queue, which must not stop this thread's other tasks.
+    /// The holder may be restoring many messages, which must not stop this thread's other tasks.
     #[inline(never)]
     fn lock_contended(&self) -> MutexGuard<'_, QueueState> {
         self.0
@@ -94,7 +97,7 @@ impl StateLock {
 
 /// Loads all segments. A read error fails the node, so that no message is dropped silently.
 #[cold]
-fn load_all(state: &mut QueueState) {
+fn load_all(state: &mut StateGuard<'_>) {
     let failing = state
         .unloaded
         .as_ref()
@@ -105,6 +108,7 @@ fn load_all(state: &mut QueueState) {
             context.fail(&error.to_string());
         }
     }
+    // Another thread may have finished the queue during a read.
     let driver = state.unloaded.take().map(|unloaded| unloaded.driver);
     if matches!(driver, Some(QueueDriver::Logged(_))) {
         state.extend_recovered_watermark();
@@ -133,12 +137,82 @@ pub(crate) struct Unloaded {
     /// The items that have been read, sorted by id, and how many of them are already in the machine.
     items: Vec<RecoveredItem>,
     loaded: usize,
-    /// A reusable buffer for reading segments.
-    table: Vec<u8>,
-    /// The unread segments, with the lowest first id last. `None` until they have been listed.
-    unread: Option<Vec<SegmentSpan>>,
+    /// Locked by the thread whose turn it is to read, which then takes the queue's lock again. So
+    /// under the queue's lock, only `try_lock` is allowed.
+    reader: Arc<Mutex<IndexReader>>,
+    /// The id below which all items have been added to `items`.
+    first_unread_id: u64,
     /// The work queue records of the messages that are not loaded yet, in id order.
     records: VecDeque<WorkRecord>,
+}
+
+impl StateGuard<'_> {
+    /// Loads the stored messages whose ids are less than `below`. Other threads can lock the queue
+    /// meanwhile, and may load more.
+    #[inline]
+    pub(crate) fn load_below(&mut self, below: u64) -> Result<(), StorageError> {
+        match self.unloaded {
+            Some(_) => self.load_part(below),
+            None => Ok(()),
+        }
+    }
+
+    #[inline(never)]
+    fn load_part(&mut self, below: u64) -> Result<(), StorageError> {
+        while self.restore_items_below(below) {
+            self.read_next(below)?;
+        }
+        Ok(())
+    }
+
+    /// Loads about one segment. Returns whether there may be more.
+    pub(crate) fn load_some(&mut self) -> Result<bool, StorageError> {
+        if self.restore_items_below(u64::MAX) {
+            self.read_next(u64::MAX)?;
+        }
+        Ok(self.restore_items_below(u64::MAX))
+    }
+
+    /// Merges the next segment into the items, if it may contain an id less than `below`, or waits for
+    /// the thread that is reading. Memory is thus needed only for the segments that overlap at one id.
+    fn read_next(&mut self, below: u64) -> Result<(), StorageError> {
+        let Some(unloaded) = self.unloaded.as_deref_mut() else {
+            return Ok(());
+        };
+        let shared = Arc::clone(&unloaded.reader);
+        let Some(mut reader) = shared.try_lock() else {
+            self.while_unlocked(|| drop(shared.lock()));
+            return Ok(());
+        };
+        unloaded.items.drain(..std::mem::take(&mut unloaded.loaded));
+        // Reading at least as many items as are waiting keeps the cost of sorting linear.
+        let count_min = unloaded.items.len();
+        let mut items = match count_min {
+            0 => std::mem::take(&mut unloaded.items),
+            _ => Vec::new(),
+        };
+        let mut read = Ok(());
+        match reader.take_verified() {
+            Some(verified) => items = verified,
+            None => read = self.while_unlocked(|| reader.read(below, count_min, &mut items)),
+        }
+        let QueueState {
+            unloaded,
+            checkpoint,
+            ..
+        } = &mut *self.state;
+        if let Some(unloaded) = unloaded {
+            unloaded.merge(items, checkpoint);
+            unloaded.first_unread_id = reader.first_unread_id();
+        }
+        read
+    }
+
+    /// Releases the queue's lock while `work` waits.
+    fn while_unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let Self { state, held } = self;
+        offload::blocking(|| MutexGuard::unlocked(state, || held.while_released(work)))
+    }
 }
 
 impl QueueState {
@@ -167,71 +241,36 @@ impl QueueState {
             floor: checkpoint.floor,
             items: Vec::new(),
             loaded: 0,
-            table: Vec::new(),
-            unread: None,
+            reader: Arc::new(Mutex::new(IndexReader::new(context, queue))),
+            first_unread_id: 0,
             records: records.into(),
         }));
         self.checkpoint = CheckpointState::from_checkpoint(checkpoint);
     }
 
-    /// Loads the stored messages whose ids are less than `below`.
-    #[inline]
-    pub(crate) fn load_below(&mut self, below: u64) -> Result<(), StorageError> {
-        match self.unloaded.take() {
-            Some(unloaded) => self.load_part(unloaded, below),
-            None => Ok(()),
+    /// Restores the items with ids less than `below` that no unread segment can precede. Returns
+    /// whether an unread segment may have more of them.
+    fn restore_items_below(&mut self, below: u64) -> bool {
+        let Some(mut unloaded) = self.unloaded.take() else {
+            return false;
+        };
+        // The id ranges of segments overlap after a page-out, a compaction or a crash.
+        let end = below.min(unloaded.first_unread_id);
+        while let Some(items) = unloaded.next_run(end, &self.checkpoint) {
+            match items {
+                [item] => self.restore_stored(&unloaded, item),
+                items => self.restore_run(&unloaded, items),
+            }
+            let last = items.last().map_or(0, |last| last.id);
+            unloaded.loaded += items.len();
+            self.restore_records_below(&mut unloaded, last + 1);
         }
-    }
-
-    #[inline(never)]
-    fn load_part(&mut self, mut unloaded: Box<Unloaded>, below: u64) -> Result<(), StorageError> {
-        let taken = self.load_segments(&mut unloaded, below, usize::MAX);
-        if taken.is_ok() {
+        let has_more = end < below;
+        if !has_more {
             self.restore_records_below(&mut unloaded, below);
         }
         self.unloaded = Some(unloaded);
-        taken.map(|_| ())
-    }
-
-    /// Loads about one segment. Returns whether there may be more.
-    pub(crate) fn load_some(&mut self) -> Result<bool, StorageError> {
-        let Some(mut unloaded) = self.unloaded.take() else {
-            return Ok(false);
-        };
-        let taken = self.load_segments(&mut unloaded, u64::MAX, 1);
-        self.unloaded = Some(unloaded);
-        taken
-    }
-
-    /// Loads the messages with ids less than `below`, in at most `reads_max` steps. Returns whether
-    /// there may be more.
-    fn load_segments(
-        &mut self,
-        unloaded: &mut Unloaded,
-        below: u64,
-        reads_max: usize,
-    ) -> Result<bool, StorageError> {
-        let mut reads = 0;
-        loop {
-            // The id ranges of segments overlap after a page-out, a compaction or a crash.
-            let end = below.min(unloaded.first_unread_id());
-            while let Some(items) = unloaded.next_run(end, &self.checkpoint) {
-                match items {
-                    [item] => self.restore_stored(unloaded, item),
-                    items => self.restore_run(unloaded, items),
-                }
-                let last = items.last().map_or(0, |last| last.id);
-                unloaded.loaded += items.len();
-                self.restore_records_below(unloaded, last + 1);
-            }
-            if reads >= reads_max {
-                return Ok(true);
-            }
-            if !while_loading_queue(|| unloaded.read_next(below, &self.checkpoint))? {
-                return Ok(false);
-            }
-            reads += 1;
-        }
+        has_more
     }
 
     fn restore_records_below(&mut self, unloaded: &mut Unloaded, below: u64) {
@@ -310,94 +349,10 @@ impl Unloaded {
             .saturating_sub(uncounted.map_or(0, u32::from))
     }
 
-    /// Returns the id below which all items have been read.
-    fn first_unread_id(&self) -> u64 {
-        self.unread.as_ref().map_or(0, |spans| {
-            spans.last().map_or(u64::MAX, |span| span.first_id)
-        })
-    }
-
-    /// Merges the next segment into `items`, if it may contain an id less than `below`. Returns whether
-    /// it read one. Memory is thus needed only for the segments that overlap at one id.
-    fn read_next(
-        &mut self,
-        below: u64,
-        checkpoint: &CheckpointState,
-    ) -> Result<bool, StorageError> {
-        if self.unread.is_none() {
-            if let Some(items) = self.segments.recover_verified(self.store) {
-                (self.items, self.unread) = (items, Some(Vec::new()));
-                self.count_loaded_segment();
-                self.sort_and_release_dead(checkpoint);
-                return Ok(true);
-            }
-            let mut spans = self.read_spans()?;
-            spans.sort_unstable_by_key(|span| Reverse(span.first_id));
-            self.unread = Some(spans);
-        }
-        if self.first_unread_id() >= below {
-            return Ok(false);
-        }
-        self.items.drain(..std::mem::take(&mut self.loaded));
-        // Reading at least as many items as are waiting keeps the cost of sorting linear.
-        let enough = 2 * self.items.len();
-        let mut read = self.read_segment();
-        while read.is_ok() && self.items.len() < enough && self.first_unread_id() < u64::MAX {
-            read = self.read_segment();
-        }
-        self.sort_and_release_dead(checkpoint);
-        read.map(|()| true)
-    }
-
-    /// Appends the items of the next segment. An unreadable one stays unread, so that later calls cannot
-    /// skip it and treat the queue as complete.
-    fn read_segment(&mut self) -> Result<(), StorageError> {
-        let (Some(unread), known) = (&mut self.unread, self.items.len()) else {
-            return Ok(());
-        };
-        let next = &unread[unread.len().saturating_sub(1)..];
-        let mut found =
-            self.segments
-                .items_of_spans(self.store, next, std::mem::take(&mut self.table));
-        let read = found.try_for_each(|item| {
-            self.items.push(item?);
-            Ok(())
-        });
-        self.table = found.into_table();
-        if read.is_err() {
-            self.items.truncate(known);
-            return read;
-        }
-        unread.pop();
-        self.count_loaded_segment();
-        Ok(())
-    }
-
-    fn count_loaded_segment(&self) {
-        if let Some(context) = self.context.upgrade() {
-            context.preload.add_loaded(1);
-        }
-    }
-
-    /// After damage, a queue without replicas continues with its intact messages. A replica must fail
-    /// instead: it could lead, and its snapshots would delete the missing messages everywhere.
-    fn read_spans(&self) -> Result<Vec<SegmentSpan>, StorageError> {
-        match self.segments.spans(self.store) {
-            Err(StorageError::Corrupt { .. }) if !self.driver.is_replicated() => {}
-            spans => return spans,
-        }
-        let damaged_ranges = self.segments.load_intact(self.store)?.len() as u64;
-        if damaged_ranges > 0
-            && let Some(context) = self.context.upgrade()
-            && let Some(queue) = context.queue(QueueId(self.store.0))
-        {
-            queue.count_outside_balance(&context, RemovalReason::Unreadable, damaged_ranges);
-        }
-        self.segments.spans(self.store)
-    }
-
-    /// Keeps the items that are live according to the checkpoint.
-    fn sort_and_release_dead(&mut self, checkpoint: &CheckpointState) {
+    /// Adds newly read items, and keeps those that are live according to the checkpoint.
+    fn merge(&mut self, mut read: Vec<RecoveredItem>, checkpoint: &CheckpointState) {
+        read.extend(self.items.drain(std::mem::take(&mut self.loaded)..));
+        self.items = read;
         // Of two copies the newer one is kept, because a repair may have written it.
         self.items
             .sort_unstable_by_key(|item| (item.id, Reverse(item.location.segment)));
