@@ -39,12 +39,18 @@ impl Stream {
             })?,
             None => StreamState::default(),
         };
-        let mut blocks = Vec::new();
-        // A missing block is a gap in the offsets, which the repair fills from another member.
-        storage.segments().load_intact(store)?;
-        for item in storage.segments().recover(store)? {
-            blocks.push(StoredBlock::of(&item?));
-        }
+        let read_blocks = || -> Result<Vec<StoredBlock>, StorageError> {
+            let items = storage.segments().recover(store)?;
+            items.map(|item| Ok(StoredBlock::of(&item?))).collect()
+        };
+        let blocks = match read_blocks() {
+            // A missing block is a gap in the offsets, which the repair fills from another member.
+            Err(StorageError::Corrupt { .. }) => {
+                storage.segments().load_intact(store)?;
+                read_blocks()?
+            }
+            blocks => blocks?,
+        };
         Ok((state, blocks))
     }
 
