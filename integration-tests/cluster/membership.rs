@@ -163,18 +163,12 @@ fn a_forgotten_node_rejoins_when_an_operator_admits_it() {
     expect_voters_everywhere(&cluster, 3, &[1, 2, 3]);
 }
 
-/// Makes a new member log that it has caught up and can vote.
-const LOG_BOOTSTRAP: &str = "log.level=warn,cluster::raft::bootstrap=info";
-
 fn metadata_group(cluster: &TestCluster, seen_from: u64) -> Value {
     cluster.http(seen_from).get("/api/cluster/groups")[0].take()
 }
 
 /// Drains the nodes 1 and 2, so that node 4 leads the metadata, and then starts node 3.
 fn expect_third_to_follow_fourth(cluster: &mut TestCluster) {
-    expect_soon("whether node 4 can vote", &true, || {
-        cluster.node(4).stderr_tail().contains("can vote stream=0")
-    });
     expect_soon("whether node 4 leads the metadata", &true, || {
         for node in [1, 2] {
             let path = format!("/api/nodes/{}/actions", name_of(node));
@@ -190,7 +184,7 @@ fn expect_third_to_follow_fourth(cluster: &mut TestCluster) {
 fn a_node_follows_a_leader_that_joined_while_it_was_down() {
     let mut cluster = TestCluster::start();
     cluster.terminate_nodes(&[3]);
-    cluster.start_one_more(&[1, 2], &[LOG_BOOTSTRAP]);
+    cluster.start_one_more(&[1, 2], &[]);
     expect_third_to_follow_fourth(&mut cluster);
 }
 
@@ -208,7 +202,7 @@ fn a_node_follows_a_leader_that_was_admitted_again_while_it_was_down() {
     });
     cluster.terminate_nodes(&[3]);
     http.put(fourth, &json!({"address": cluster.address(4).to_string()}));
-    cluster.restart_with(4, &["--set", LOG_BOOTSTRAP]);
+    cluster.restart(&[4]);
     expect_third_to_follow_fourth(&mut cluster);
 }
 

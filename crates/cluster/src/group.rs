@@ -153,7 +153,8 @@ pub trait ReplicaGroup<C>: Send + Sync {
     fn commit_index(&self) -> u64 {
         self.status().applied_index
     }
-    /// Returns whether this node leads the group and knows that the member lacks committed entries.
+    /// Returns whether this node leads the group and knows that the member lacks committed entries,
+    /// or could not take over for another reason.
     fn is_lagging(&self, _member: NodeId) -> bool {
         false
     }

@@ -65,6 +65,7 @@ mod pacing;
 mod pending;
 mod previous_release;
 mod proposer;
+mod quorum;
 mod replay;
 mod replica;
 mod requests;

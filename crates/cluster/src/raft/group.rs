@@ -441,11 +441,8 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         let Some(raft) = self.replica().raft() else {
             return false;
         };
-        if self
-            .replica()
-            .followers
-            .declines(member.0, self.replica().term())
-        {
+        let term = self.replica().leading_term();
+        if term.is_some_and(|term| self.shared.cannot_take_over(member, term)) {
             return true;
         }
         let metrics = raft.data_metrics();

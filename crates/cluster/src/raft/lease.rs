@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::encoding::Eligibility;
+use super::quorum::is_majority;
 
 /// When this member last had contact with a leader.
 #[derive(Default)]
@@ -84,11 +85,11 @@ impl FollowerAcks {
         lease: Duration,
     ) -> bool {
         let acks = self.0.lock();
-        let follows = |member: &&u64| {
+        let follows = |member: &u64| {
             let is_fresh = |ack: &Ack| ack.term == term && ack.sent_at.elapsed() < lease;
-            **member == leader || acks.get(member).is_some_and(is_fresh)
+            *member == leader || acks.get(member).is_some_and(is_fresh)
         };
-        voters.iter().filter(follows).count() * 2 > voters.len()
+        is_majority(voters, follows)
     }
 }
 

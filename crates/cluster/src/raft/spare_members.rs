@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 
+use super::quorum::is_majority;
 use super::types::LogId;
 
 /// The last entry that each member has acknowledged. Bounded by the number of nodes. openraft's
@@ -29,11 +30,8 @@ impl SpareMembers {
         let mut matched = self.0.lock();
         matched.insert(member, last);
         let was_earlier =
-            |voter: u64| voter == leader || voter != member && matched.get(&voter) >= Some(&last);
-        voter_sets.iter().all(|voters| {
-            let earlier = voters.iter().filter(|voter| was_earlier(**voter));
-            earlier.count() * 2 > voters.len()
-        })
+            |voter: &u64| *voter == leader || *voter != member && matched.get(voter) >= Some(&last);
+        voter_sets.iter().all(|set| is_majority(set, was_earlier))
     }
 }
 

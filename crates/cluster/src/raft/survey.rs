@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::bootstrap::Bootstrap;
 use super::encoding;
+use super::quorum::is_majority;
 use super::replica::Replica;
 use super::types::LogId;
 use super::validation;
@@ -155,10 +156,6 @@ impl Survey {
         let mut voters = report.voter_sets.iter().flatten();
         voters.any(|voter| !self.reports.contains_key(voter))
     }
-}
-
-fn is_majority(voters: &BTreeSet<u64>, votes: impl Fn(&u64) -> bool) -> bool {
-    voters.iter().copied().filter(votes).count() * 2 > voters.len()
 }
 
 /// Asks these nodes and this one. All other nodes count as removed.

@@ -33,6 +33,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::pending::ProposerRequest;
+use super::quorum::is_majority;
 use super::shared::{DISK_STALLED_AFTER, GroupState};
 use super::types::{Raft, TypeConfig, Vote};
 use crate::group::NodeId;
@@ -73,7 +74,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
         let members = replica.members().into_iter().map(NodeId);
         let (matched, best) = members
-            .filter(|member| replica.can_succeed(*member))
+            .filter(|member| replica.can_succeed(*member) && self.could_elect(*member))
             .filter_map(|member| Some((replica.matched(member)?, member)))
             .max()?;
         // Nothing is gained if all disks are as slow. In an idle group no write compares them, so
@@ -90,9 +91,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let (Some(raft), Some(term)) = (self.replica.raft(), self.replica.leading_term()) else {
             return;
         };
-        let is_candidate = to != self.replica.node()
-            && !self.replica.followers.declines(to.0, term)
-            && self.could_elect(to);
+        let is_candidate = to != self.replica.node() && !self.cannot_take_over(to, term);
         if is_candidate && self.transfer.try_begin() {
             let runtime = self.replica.links.runtime().clone();
             runtime.spawn(async move {
@@ -111,6 +110,11 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
     }
 
+    /// Returns whether this leader knows that a member cannot lead, or would not be elected.
+    pub(super) fn cannot_take_over(&self, member: NodeId, term: u64) -> bool {
+        self.replica.followers.declines(member.0, term) || !self.could_elect(member)
+    }
+
     /// Returns whether the members that respond could elect `successor`.
     ///
     /// A member that is behind counts towards this leader's majority, but votes only while all others
@@ -126,9 +130,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             let eligibility = replica.followers.eligibility(member, term);
             responds(member) && eligibility.is_none_or(|own| own.may_vote)
         };
-        let voters = members.iter().filter(|member| votes(**member)).count();
         members.iter().all(|member| responds(*member))
-            || votes(successor.0) && voters * 2 > members.len()
+            || votes(successor.0) && is_majority(&members, |member| votes(*member))
     }
 
     /// Returns whether the group runs and this node is its leader in this term.
