@@ -84,13 +84,12 @@ impl<'a> BatchContents<'a> {
         &mut self,
         batch: &[u8],
         (meta, targets): (EntryMeta, IdList<'a>),
-        mut blob: (u32, u32),
+        blob: (u32, u32),
         commands: &mut BatchCommands<'a>,
     ) -> Result<(), BatchError> {
         let first = self.blobs.len();
         let is_shared = targets.iter().len() > 1;
-        loop {
-            let (at, len) = blob;
+        for (at, len) in commands.run_from(blob) {
             self.bytes += len as usize;
             let Some(place) = BlobSpan::of(batch, at, len) else {
                 return Err(BatchError::InvalidMessage(at));
@@ -98,10 +97,6 @@ impl<'a> BatchContents<'a> {
             push_in_place::push(&mut self.blobs, || place);
             if is_shared {
                 self.shared.push((at, AtomicU32::new(0)));
-            }
-            match commands.next_similar_publish() {
-                Some(next) => blob = next,
-                None => break,
             }
         }
         let ordinals = first..self.blobs.len();

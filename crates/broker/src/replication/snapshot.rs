@@ -77,6 +77,12 @@ impl Snapshots {
 
     /// Frees the replayed batches that have been applied, or that the log has dropped.
     pub(super) fn release_replayed_batches(&self, replication: &Replication) {
+        if self.replayed_batches.is_empty()
+            && self.spare_batches.is_empty()
+            && self.spare_entries.lock().is_empty()
+        {
+            return;
+        }
         for group in replication.queue_groups() {
             let stream = group.machine().stream();
             let applied_index = cluster::ReplicaGroup::status(&**group).applied_index;

@@ -37,6 +37,10 @@ impl ReplayedBatches {
             .insert(index, batch);
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.lock().values().all(BTreeMap::is_empty)
+    }
+
     /// Drops the entries after `last_index`.
     pub(super) fn truncate(&self, stream: LogStreamId, last_index: u64) {
         if let Some(batches) = self.0.lock().get_mut(&stream) {
