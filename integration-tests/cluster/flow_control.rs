@@ -28,6 +28,36 @@ fn a_full_quorum_queue_blocks_publishers_on_nodes_without_a_replica() {
     );
 }
 
+#[test]
+fn a_restarted_node_adds_nothing_to_a_full_queue_whose_size_it_does_not_know() {
+    let settings = ["cluster.group_size=1", "quorum.groups=1"];
+    let mut cluster = TestCluster::of_nodes(NODES, &settings);
+    let first = cluster.channel(1);
+    first.declare(&QueueSpec::quorum("full").argument("x-capacity-messages", CAPACITY as i32));
+    first.declare(&QueueSpec::quorum("marker"));
+    let leader = cluster.leader("full", 1);
+    let filling = (0..=CAPACITY).map(|number| number.to_string());
+    cluster.channel(leader).put_all("full", filling);
+    let restarted = others(leader)[0];
+    cluster.kill(restarted);
+    cluster.kill(leader);
+    cluster.restart(&[restarted]);
+    let publisher = cluster.channel(restarted);
+    publisher.confirm_select();
+    for number in 0..CAPACITY {
+        publisher.publish(&Publication::to_queue("full", format!("{number}")));
+    }
+    publisher.sync();
+    cluster.restart(&[leader]);
+
+    // Whatever the node has admitted precedes this message in the log.
+    let other = cluster.channel(restarted);
+    other.put_all("marker", ["m"]);
+    assert_eq!(other.purge("full"), CAPACITY + 1);
+    assert!(publisher.outcomes().iter().all(|(_, is_ack)| *is_ack));
+    assert_eq!(other.ready("full"), CAPACITY);
+}
+
 fn expect_blocking_on_every_node(cluster: &TestCluster, are_all_members: bool) {
     let home = cluster.channel(1);
     for (kind, spec) in [

@@ -275,6 +275,11 @@ impl GroupLogs {
         self.with_group(group, |group| group.staging.group().commit_index())
     }
 
+    /// See `cluster::ReplicaGroup::has_caught_up`.
+    pub(crate) fn has_caught_up(&self, group: GroupId) -> bool {
+        self.with_group(group, |group| group.staging.group().has_caught_up()) == Some(true)
+    }
+
     fn with_group<T>(&self, group: GroupId, then: impl FnOnce(&GroupLog) -> T) -> Option<T> {
         if let Some(group) = self.groups.get()?.get(group.0 as usize) {
             return Some(then(group));

@@ -153,6 +153,11 @@ pub trait ReplicaGroup<C>: Send + Sync {
     fn commit_index(&self) -> u64 {
         self.status().applied_index
     }
+    /// Returns whether this node leads the group, or has applied all that was
+    /// committed when it first heard from a leader. A non-member has not.
+    fn has_caught_up(&self) -> bool {
+        true
+    }
     /// Returns whether this node leads the group and knows that the member lacks committed entries,
     /// or could not take over for another reason.
     fn is_lagging(&self, _member: NodeId) -> bool {

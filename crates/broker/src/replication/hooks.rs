@@ -23,10 +23,10 @@ use crate::engine::node_of_id;
 use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
-use crate::queue::Queue;
 use crate::queue::admission::readers::Readers;
 use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::queue::peer_events::PeerEvents;
+use crate::queue::{Queue, QueueDriver};
 
 impl ClusterHooks for Replication {
     fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>> {
@@ -183,6 +183,11 @@ impl PeerEvents for Replication {
 
     fn limits_changed(&self, queue: &Queue) {
         self.gossip.depths.track_limits(queue);
+        if let QueueDriver::Replicated(group) = queue.driver
+            && self.context().is_starting()
+        {
+            queue.admission.mark_size_outdated(group);
+        }
     }
 
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId) {

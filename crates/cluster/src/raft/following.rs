@@ -60,6 +60,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             self.replica.reply(from, number, &(reply, eligibility));
             if matches!(reply, Ok(AppendReply::Success)) {
                 self.bootstrap.on_accepted(committed);
+                if let Some(committed) = committed {
+                    let first = &self.replica.first_reported_commit;
+                    first.get_or_init(|| committed.index);
+                }
             }
             if matches!(reply, Ok(AppendReply::Success | AppendReply::Conflict))
                 && self.bootstrap.is_behind()

@@ -409,6 +409,11 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         applied.max(self.replica().log.commit_index())
     }
 
+    fn has_caught_up(&self) -> bool {
+        let first = self.replica().first_reported_commit.get();
+        self.is_leading() || first.is_some_and(|index| self.replica().applied_index() > *index)
+    }
+
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {
         let mut members = self.replica().members();
         match change {

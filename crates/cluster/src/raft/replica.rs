@@ -2,8 +2,8 @@
 //! answers queries about the term, the leader and the members, and knows no state machine.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -48,6 +48,8 @@ pub(super) struct Replica {
     pub(super) keeps_learners: AtomicBool,
     pub(super) closed: AtomicBool,
     pub(super) applied_index: AtomicU64,
+    /// The first commit index that a leader has reported since the start.
+    pub(super) first_reported_commit: OnceLock<u64>,
     /// The machine index that the state machine's checkpoints cover.
     pub(super) covered: AtomicU64,
 }
@@ -69,6 +71,7 @@ impl Replica {
             keeps_learners: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             applied_index: AtomicU64::new(covered),
+            first_reported_commit: OnceLock::new(),
             covered: AtomicU64::new(covered),
         }
     }
