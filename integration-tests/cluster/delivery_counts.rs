@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value};
+use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon};
 
-use crate::local_cluster::{TestCluster, others};
+use crate::local_cluster::{TestCluster, name_of, others};
 use crate::vhost_defaults::start_with_current_rules;
 
 pub(crate) fn count(delivery: &Delivery) -> i64 {
@@ -84,24 +84,32 @@ fn a_requeue_counts_although_its_leader_dies_before_reading_it() {
 }
 
 #[test]
-fn a_node_that_stops_during_an_election_leaves_its_settlements_with_the_next_leader() {
+fn a_node_that_stops_during_an_election_leaves_its_requeues_with_the_next_leader() {
     let mut cluster = TestCluster::of_nodes(3, &["quorum.groups=1"]);
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     cluster.expect_voters(["q".to_owned()].into_iter());
-    let leader = cluster.leader("q", 1);
-    let [stopping, staying] = others(leader);
+    // The metadata keeps its leader, so that the end of the epoch does not wait for an election.
+    let metadata_leader = cluster.http(1).get("/api/cluster/groups")[0]["leader"].take();
+    let staying = (1..=3)
+        .find(|node| metadata_leader == name_of(*node))
+        .unwrap();
+    let [stopping, leader] = others(staying);
+    cluster.move_leader("q", leader, leader);
+    expect_soon("the leader", &leader, || cluster.leader("q", stopping));
     let (holder, survivor) = (cluster.channel(stopping), cluster.channel(staying));
-    holder.put_all("q", ["acked", "held"]);
+    holder.put_all("q", ["held"]);
     holder.consume(&ConsumerSpec::of("q"));
-    let held = holder.expect_deliveries(2);
-    // After this check, the deliveries are old enough for a new leader to know of them.
+    holder.expect_delivery();
+    // After this check, the delivery is old enough for a new leader to know of it.
     holder.expect_no_delivery();
 
-    cluster.node(leader).pause();
-    holder.ack(&held[0]);
-    holder.sync();
-    cluster.terminate_nodes(&[stopping]);
     cluster.kill(leader);
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.terminate_nodes(&[stopping]));
+        // A client that ignored the close would delay the stop until after the election.
+        assert_eq!(holder.expect_close().code, 320);
+        drop(holder);
+    });
     cluster.restart(&[stopping]);
     let again = survivor.get_soon("q");
     assert_eq!((again.text(), count(&again)), ("held".into(), 0));

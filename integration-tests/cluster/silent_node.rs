@@ -20,7 +20,7 @@ use integration_tests::{
 use crate::delay_proxy::DelayProxy;
 use crate::delivery_counts::count;
 use crate::host::Machines;
-use crate::local_cluster::{NODES, SHORT_NODE_TIMEOUT, TestCluster, name_of, others};
+use crate::local_cluster::{NODES, SHORT_NODE_TIMEOUT, TestCluster, others};
 use crate::replicas::members;
 
 /// The node that is paused, cut off or ended.
@@ -488,11 +488,12 @@ fn a_cut_off_leader_does_not_confirm_into_a_deleted_quorum_queue() {
     for queue in ["orders", "kept"] {
         let single = QueueSpec::quorum(queue).argument("x-quorum-initial-group-size", 1);
         // Just after the start, the queue gets an ordinary group if no reserved one has a leader.
-        expect_soon("the members", &[name_of(SILENT)].into(), || {
+        expect_soon("the members", &1, || {
             publisher.delete(queue);
             publisher.declare(&single);
-            members(&cluster.http(SILENT), queue)
+            members(&cluster.http(SILENT), queue).len()
         });
+        assert_eq!(cluster.leader(queue, SILENT), SILENT);
     }
     declare(&cluster, 1, &QueueSpec::quorum("replicated"));
     cluster.expect_voters(["replicated".to_owned()].into_iter());
