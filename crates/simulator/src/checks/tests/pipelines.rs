@@ -175,6 +175,22 @@ fn a_fault_explains_a_second_copy_only_on_the_node_of_a_queue_a_client_or_a_link
 }
 
 #[test]
+fn a_drain_explains_a_second_copy_only_if_it_closes_a_worker() {
+    let plain = pipeline(Hop::Shovel, &[]);
+    let again_after_closing = |role: &str| {
+        let connected = Event::Connected {
+            connection: 9,
+            node: 4,
+            role: format!("{role} of {}", Queue::Stage(0).name()),
+        };
+        let history = arrived().then(connected).then(Event::ClosedByOperator(9));
+        violated(&plain, &history.wait(1).steps(3, 1, &[FIRST, Acked]))
+    };
+    assert_eq!(again_after_closing("worker"), []);
+    assert_eq!(again_after_closing("consumer"), [Check::Duplicate]);
+}
+
+#[test]
 fn a_fault_explains_a_second_copy_only_where_a_queue_or_its_delayed_exchange_then_is() {
     let plain = pipeline(Hop::Shovel, &[]);
     let on = |queue, node| Event::Placed(queue, Place::Node(node));

@@ -124,7 +124,8 @@ impl Timeline {
     }
 
     /// Returns whether a fault, an election or a transfer has touched the queue in this time: its
-    /// leader, a majority of its members, or the node of a client that takes its messages.
+    /// leader, a majority of its members, or the node of a client that takes its messages. A drain
+    /// touches only a worker that it closes, which may have forwarded a message without acking it.
     pub(in crate::checks) fn is_touched(&self, queue: Queue, time: Range<Duration>) -> bool {
         let (disturbed, of_queue) = (self.disturbed(&time), format!(" of {}", queue.name()));
         let clients = self.connections.values();
@@ -137,6 +138,7 @@ impl Timeline {
             || is_replicated && self.may_lack_majority(time.clone())
             || clients.any(|own| {
                 disturbed.contains(&own.node) && overlap(&(own.opened..own.closed), &time)
+                    || own.role.starts_with("worker") && time.contains(&own.closed_by_operator)
             })
     }
 
