@@ -32,6 +32,8 @@ pub(super) fn may_repeat(timeline: &Timeline, pipeline: &Pipeline, time: Range<D
         .has_sibling()
         .then_some(Queue::Sibling);
     let mut queues = pipeline.stages().map(|(queue, _)| queue).chain(sibling);
-    queues.any(|queue| may_interrupt_hop(timeline, queue, time.clone()))
-        || timeline.has_action(Action::Redeclare, time)
+    queues.any(|queue| {
+        may_interrupt_hop(timeline, queue, time.clone())
+            || timeline.has_closed_worker(queue, time.clone())
+    }) || timeline.has_action(Action::Redeclare, time)
 }

@@ -124,8 +124,7 @@ impl Timeline {
     }
 
     /// Returns whether a fault, an election or a transfer has touched the queue in this time: its
-    /// leader, a majority of its members, or the node of a client that takes its messages. A drain
-    /// touches only a worker that it closes, which may have forwarded a message without acking it.
+    /// leader, a majority of its members, or the node of a client that takes its messages.
     pub(in crate::checks) fn is_touched(&self, queue: Queue, time: Range<Duration>) -> bool {
         let (disturbed, of_queue) = (self.disturbed(&time), format!(" of {}", queue.name()));
         let clients = self.connections.values();
@@ -138,8 +137,15 @@ impl Timeline {
             || is_replicated && self.may_lack_majority(time.clone())
             || clients.any(|own| {
                 disturbed.contains(&own.node) && overlap(&(own.opened..own.closed), &time)
-                    || own.role.starts_with("worker") && time.contains(&own.closed_by_operator)
             })
+    }
+
+    /// Returns whether a stop or a drain has closed a worker of the queue in this time. That worker
+    /// may have forwarded a message without acknowledging it.
+    pub(in crate::checks) fn has_closed_worker(&self, queue: Queue, time: Range<Duration>) -> bool {
+        let role = format!("worker of {}", queue.name());
+        let mut workers = self.connections.values().filter(|own| own.role == role);
+        workers.any(|own| time.contains(&own.closed_by_operator))
     }
 
     fn starts_of_link(&self, source: Queue) -> &[(Duration, u64)] {
