@@ -496,9 +496,9 @@ impl Bootstrap {
     }
 
     /// Returns the votes of those nodes that reply in time.
-    pub(super) async fn votes_of(&self, nodes: Vec<NodeId>) -> Vec<Option<Vote>> {
+    pub(super) async fn votes_of(&self, nodes: Vec<NodeId>) -> BTreeMap<u64, Option<Vote>> {
         let replies = self.probe(nodes.into_iter(), &[]).await;
-        replies.iter().map(|reply| reply.log.vote).collect()
+        BTreeMap::from_iter(replies.iter().map(|reply| (reply.from.0, reply.log.vote)))
     }
 
     /// Returns whether this member may vote for a candidate whose log ends at `last`. If it is
@@ -511,7 +511,9 @@ impl Bootstrap {
     async fn may_elect(&self, last: Option<LogId>) -> bool {
         if self.may_vote() {
             let own = self.replica.log.last_log_id();
-            return !self.crash_start.applies(own) || self.may_vote_after_crash(last).await;
+            let committed = self.replica.first_reported_commit.get();
+            return !self.crash_start.applies(own, committed)
+                || self.may_vote_after_crash(last).await;
         }
         if !self.is_behind() {
             return false;
@@ -624,13 +626,6 @@ impl Bootstrap {
                 .leading_term()
                 .and_then(|term| self.replica.applied_in(term));
             self.check_caught_up(applied.map(|last| last.index)).await;
-        }
-    }
-
-    /// Notes the commit index of a leader whose request this member has accepted.
-    pub(super) fn on_accepted(&self, committed: Option<LogId>) {
-        if let Some(committed) = committed {
-            self.crash_start.on_commit(committed);
         }
     }
 

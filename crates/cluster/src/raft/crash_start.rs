@@ -24,12 +24,26 @@ const SILENT_MEMBER_WAIT: Duration = Duration::from_secs(5);
 /// How long the member with the newest log has to win an election. It may be unable to lead.
 const NEWEST_LOG_WAIT: Duration = Duration::from_secs(10);
 
+/// The first committed entry that a leader has reported since the start. A member can catch up with it,
+/// whereas in a busy group each request reports a later one.
+#[derive(Default)]
+pub(super) struct FirstReportedCommit(OnceLock<LogId>);
+
+impl FirstReportedCommit {
+    /// Records a leader's last committed entry, which must be of its own term.
+    pub(super) fn record(&self, committed: LogId) {
+        self.0.get_or_init(|| committed);
+    }
+
+    pub(super) fn get(&self) -> Option<LogId> {
+        self.0.get().copied()
+    }
+}
+
 pub(super) struct CrashStart {
     is_active: AtomicBool,
     /// When a majority first replied, or another member first asked for a vote.
     since: OnceLock<Instant>,
-    /// The first commit that a leader has reported. In a busy group each request has a later one.
-    target: OnceLock<LogId>,
 }
 
 impl CrashStart {
@@ -37,7 +51,6 @@ impl CrashStart {
         Self {
             is_active: AtomicBool::new(has_crashed),
             since: OnceLock::new(),
-            target: OnceLock::new(),
         }
     }
 
@@ -51,15 +64,10 @@ impl CrashStart {
         self.since.get_or_init(|| now);
     }
 
-    /// Notes a leader's last committed entry, which must be of its own term.
-    pub(super) fn on_commit(&self, committed: LogId) {
-        self.target.get_or_init(|| committed);
-    }
-
     /// Returns whether the rule still applies to this member, whose log ends at `own`. Terms are compared
-    /// too, because a longer log of an earlier term lacks the target.
-    pub(super) fn applies(&self, own: Option<LogId>) -> bool {
-        self.is_active() && self.target.get().is_none_or(|target| own < Some(*target))
+    /// too, because a longer log of an earlier term lacks the committed entry.
+    pub(super) fn applies(&self, own: Option<LogId>, first_reported_commit: Option<LogId>) -> bool {
+        self.is_active() && (first_reported_commit.is_none() || own < first_reported_commit)
     }
 
     /// Call when this member has all committed entries.
@@ -122,14 +130,15 @@ mod tests {
 
     #[test]
     fn the_rule_ends_at_the_first_reported_commit_although_the_leader_stays_ahead() {
-        let rule = CrashStart::new(true);
+        let (rule, first) = (CrashStart::new(true), FirstReportedCommit::default());
         let entry = |index| LogId::new(leader_id(2, 1), index);
-        assert!(rule.applies(Some(entry(7))));
-        rule.on_commit(entry(9));
-        rule.on_commit(entry(20));
-        assert!(rule.applies(Some(entry(8))));
-        assert!(rule.applies(log(30)), "it ends in an earlier term");
-        assert!(!rule.applies(Some(entry(9))));
+        let applies = |own| rule.applies(own, first.get());
+        assert!(applies(Some(entry(7))));
+        first.record(entry(9));
+        first.record(entry(20));
+        assert!(applies(Some(entry(8))));
+        assert!(applies(log(30)), "it ends in an earlier term");
+        assert!(!applies(Some(entry(9))));
     }
 
     #[test]

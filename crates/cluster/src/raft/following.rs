@@ -58,12 +58,8 @@ impl<M: SnapshotMachine> GroupState<M> {
                 may_vote: self.bootstrap.may_vote(),
             };
             self.replica.reply(from, number, &(reply, eligibility));
-            if matches!(reply, Ok(AppendReply::Success)) {
-                self.bootstrap.on_accepted(committed);
-                if let Some(committed) = committed {
-                    let first = &self.replica.first_reported_commit;
-                    first.get_or_init(|| committed.index);
-                }
+            if let (Ok(AppendReply::Success), Some(committed)) = (&reply, committed) {
+                self.replica.first_reported_commit.record(committed);
             }
             if matches!(reply, Ok(AppendReply::Success | AppendReply::Conflict))
                 && self.bootstrap.is_behind()

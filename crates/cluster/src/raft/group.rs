@@ -411,7 +411,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
 
     fn has_caught_up(&self) -> bool {
         let first = self.replica().first_reported_commit.get();
-        self.is_leading() || first.is_some_and(|index| self.replica().applied_index() > *index)
+        self.is_leading() || first.is_some_and(|id| self.replica().applied_index() > id.index)
     }
 
     fn change_members(&self, change: MemberChange) -> Result<(), MemberError> {

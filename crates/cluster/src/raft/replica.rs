@@ -2,8 +2,8 @@
 //! answers queries about the term, the leader and the members, and knows no state machine.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use storage::LogStreamId;
 use tokio::time::{Instant, sleep};
 
 use super::announcement::{AnnouncedLeader, NonMemberView};
+use super::crash_start::FirstReportedCommit;
 use super::latest::Latest;
 use super::lease::{FollowerAcks, LastContact};
 use super::log::RaftLog;
@@ -48,8 +49,7 @@ pub(super) struct Replica {
     pub(super) keeps_learners: AtomicBool,
     pub(super) closed: AtomicBool,
     pub(super) applied_index: AtomicU64,
-    /// The first commit index that a leader has reported since the start.
-    pub(super) first_reported_commit: OnceLock<u64>,
+    pub(super) first_reported_commit: FirstReportedCommit,
     /// The machine index that the state machine's checkpoints cover.
     pub(super) covered: AtomicU64,
 }
@@ -71,7 +71,7 @@ impl Replica {
             keeps_learners: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             applied_index: AtomicU64::new(covered),
-            first_reported_commit: OnceLock::new(),
+            first_reported_commit: FirstReportedCommit::default(),
             covered: AtomicU64::new(covered),
         }
     }

@@ -217,9 +217,10 @@ impl<M: SnapshotMachine> GroupState<M> {
             .filter(|node| *node != me);
         let votes = self.bootstrap.votes_of(Vec::from_iter(others)).await;
         tokio::time::sleep_until(end).await;
-        (votes.len() + 1) * 2 > members.len()
+        let has_replied = |member: &u64| *member == me.0 || votes.contains_key(member);
+        is_majority(&members, has_replied)
             && votes
-                .iter()
+                .values()
                 .all(|vote| *vote <= Some(Vote::new_committed(term, me.0)))
             && self.may_campaign().await
     }
