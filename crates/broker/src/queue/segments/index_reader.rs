@@ -9,14 +9,20 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::RemovalReason;
 use storage::{RecoveredItem, SegmentSpan, SegmentStore, StorageError, StoreId};
 
-use crate::queue::Queue;
 use crate::queue::context::QueueContext;
+use crate::queue::{Queue, QueueDriver};
 
+/// Where a queue's segments are, and whom to tell about loading them.
+#[derive(Clone)]
+pub(super) struct SegmentSource {
+    pub(super) context: Weak<QueueContext>,
+    pub(super) store: StoreId,
+    pub(super) driver: QueueDriver,
+    pub(super) segments: Arc<SegmentStore>,
+}
+
+#[derive(Default)]
 pub(super) struct IndexReader {
-    context: Weak<QueueContext>,
-    store: StoreId,
-    is_replicated: bool,
-    segments: Arc<SegmentStore>,
     /// A reusable buffer for reading segments.
     table: Vec<u8>,
     /// The unread segments, with the lowest first id last. `None` until they have been listed.
@@ -24,17 +30,6 @@ pub(super) struct IndexReader {
 }
 
 impl IndexReader {
-    pub(super) fn new(context: &QueueContext, queue: &Queue) -> Self {
-        Self {
-            context: context.weak_context.clone(),
-            store: queue.store(),
-            is_replicated: queue.driver.is_replicated(),
-            segments: Arc::clone(context.storage.segments()),
-            table: Vec::new(),
-            unread: None,
-        }
-    }
-
     /// Returns the id below which all items have been read.
     pub(super) fn first_unread_id(&self) -> u64 {
         self.unread.as_ref().map_or(0, |spans| {
@@ -43,13 +38,13 @@ impl IndexReader {
     }
 
     /// Returns all items without any I/O, if the start has kept them from its verification.
-    pub(super) fn take_verified(&mut self) -> Option<Vec<RecoveredItem>> {
+    pub(super) fn take_verified(&mut self, source: &SegmentSource) -> Option<Vec<RecoveredItem>> {
         if self.unread.is_some() {
             return None;
         }
-        let items = self.segments.recover_verified(self.store)?;
+        let items = source.segments.recover_verified(source.store)?;
         self.unread = Some(Vec::new());
-        self.count_loaded_segment();
+        source.count_loaded_segment();
         Some(items)
     }
 
@@ -58,35 +53,41 @@ impl IndexReader {
     /// the segments that were read.
     pub(super) fn read(
         &mut self,
+        source: &SegmentSource,
         below: u64,
         count_min: usize,
         items: &mut Vec<RecoveredItem>,
     ) -> Result<(), StorageError> {
         if self.unread.is_none() {
-            let mut spans = self.read_spans()?;
+            let mut spans = source.read_spans()?;
             spans.sort_unstable_by_key(|span| Reverse(span.first_id));
             self.unread = Some(spans);
         }
         if self.first_unread_id() >= below {
             return Ok(());
         }
-        self.read_segment(items)?;
+        self.read_segment(source, items)?;
         while items.len() < count_min && self.first_unread_id() < u64::MAX {
-            self.read_segment(items)?;
+            self.read_segment(source, items)?;
         }
         Ok(())
     }
 
     /// Appends the items of the next segment. An unreadable one stays unread, so that later calls cannot
     /// skip it and treat the queue as complete.
-    fn read_segment(&mut self, items: &mut Vec<RecoveredItem>) -> Result<(), StorageError> {
+    fn read_segment(
+        &mut self,
+        source: &SegmentSource,
+        items: &mut Vec<RecoveredItem>,
+    ) -> Result<(), StorageError> {
         let (Some(unread), known) = (&mut self.unread, items.len()) else {
             return Ok(());
         };
         let next = &unread[unread.len().saturating_sub(1)..];
         let mut found =
-            self.segments
-                .items_of_spans(self.store, next, std::mem::take(&mut self.table));
+            source
+                .segments
+                .items_of_spans(source.store, next, std::mem::take(&mut self.table));
         let read = found.try_for_each(|item| {
             items.push(item?);
             Ok(())
@@ -97,8 +98,19 @@ impl IndexReader {
             return read;
         }
         unread.pop();
-        self.count_loaded_segment();
+        source.count_loaded_segment();
         Ok(())
+    }
+}
+
+impl SegmentSource {
+    pub(super) fn new(context: &QueueContext, queue: &Queue) -> Self {
+        Self {
+            context: context.weak_context.clone(),
+            store: queue.store(),
+            driver: queue.driver,
+            segments: Arc::clone(context.storage.segments()),
+        }
     }
 
     fn count_loaded_segment(&self) {
@@ -111,7 +123,7 @@ impl IndexReader {
     /// instead: it could lead, and its snapshots would delete the missing messages everywhere.
     fn read_spans(&self) -> Result<Vec<SegmentSpan>, StorageError> {
         match self.segments.spans(self.store) {
-            Err(StorageError::Corrupt { .. }) if !self.is_replicated => {}
+            Err(StorageError::Corrupt { .. }) if !self.driver.is_replicated() => {}
             spans => return spans,
         }
         let damaged_ranges = self.segments.load_intact(self.store)?.len() as u64;

@@ -14,19 +14,19 @@
 //! writes a message to such a queue's segments must therefore also write all older live messages.
 //!
 //! The queue's lock is released for each read (`index_reader`). One thread reads at a time, and merges
-//! its items before the next may read, so no thread can take the queue for complete too early.
+//! its items before the next may read, so no thread treats the queue as loaded while items are on their way.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::queue::{Entry, EntryId, WorkRecord};
 use parking_lot::{Mutex, MutexGuard};
-use storage::{RecoveredItem, SegmentStore, StorageError, StoreId};
+use storage::{RecoveredItem, StorageError};
 
-use super::index_reader::IndexReader;
+use super::index_reader::{IndexReader, SegmentSource};
 use crate::base::guarded_disk::HeldQueueLock;
 use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
@@ -101,7 +101,7 @@ fn load_all(state: &mut StateGuard<'_>) {
     let failing = state
         .unloaded
         .as_ref()
-        .and_then(|unloaded| unloaded.context.upgrade());
+        .and_then(|unloaded| unloaded.source.context.upgrade());
     if let Err(error) = state.load_below(u64::MAX) {
         tracing::error!(%error, "failed to read the segment files of a queue");
         if let Some(context) = &failing {
@@ -109,7 +109,7 @@ fn load_all(state: &mut StateGuard<'_>) {
         }
     }
     // Another thread may have finished the queue during a read.
-    let driver = state.unloaded.take().map(|unloaded| unloaded.driver);
+    let driver = state.unloaded.take().map(|unloaded| unloaded.source.driver);
     if matches!(driver, Some(QueueDriver::Logged(_))) {
         state.extend_recovered_watermark();
     }
@@ -128,10 +128,7 @@ fn load_all(state: &mut StateGuard<'_>) {
 
 /// The progress of loading one queue's segments.
 pub(crate) struct Unloaded {
-    context: Weak<QueueContext>,
-    store: StoreId,
-    driver: QueueDriver,
-    segments: Arc<SegmentStore>,
+    source: SegmentSource,
     /// The checkpoint's floor: all entries with a lower id are removed.
     floor: u64,
     /// The items that have been read, sorted by id, and how many of them are already in the machine.
@@ -192,9 +189,11 @@ impl StateGuard<'_> {
             _ => Vec::new(),
         };
         let mut read = Ok(());
-        match reader.take_verified() {
-            Some(verified) => items = verified,
-            None => read = self.while_unlocked(|| reader.read(below, count_min, &mut items)),
+        if let Some(verified) = reader.take_verified(&unloaded.source) {
+            items = verified;
+        } else {
+            let source = unloaded.source.clone();
+            read = self.while_unlocked(|| reader.read(&source, below, count_min, &mut items));
         }
         let QueueState {
             unloaded,
@@ -234,14 +233,11 @@ impl QueueState {
         records.sort_by_key(WorkRecord::id);
         records.shrink_to_fit();
         self.unloaded = Some(Box::new(Unloaded {
-            context: context.weak_context.clone(),
-            store: queue.store(),
-            driver: queue.driver,
-            segments: Arc::clone(context.storage.segments()),
+            source: SegmentSource::new(context, queue),
             floor: checkpoint.floor,
             items: Vec::new(),
             loaded: 0,
-            reader: Arc::new(Mutex::new(IndexReader::new(context, queue))),
+            reader: Arc::default(),
             first_unread_id: 0,
             records: records.into(),
         }));
@@ -316,7 +312,7 @@ impl QueueState {
             acquired_count: 0,
         };
         if !self.machine.restore(entry) {
-            tracing::error!(store = %unloaded.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
+            tracing::error!(store = %unloaded.source.store, entry = item.id, "skipped a stored message that is out of order in its segment file");
             return;
         }
         if let Some(counted) = self.checkpoint.delivery_state_of(item.id) {
@@ -368,6 +364,6 @@ impl Unloaded {
             }
             alive
         });
-        self.segments.release(self.store, &dead);
+        self.source.segments.release(self.source.store, &dead);
     }
 }
