@@ -393,6 +393,7 @@ impl QueueBuilder<'_> {
         let segments = self.replication.context().storage.segments();
         let damaged = segments.damaged();
         let is_damaged = |place: &Location| damaged.contains(&(queue.store(), place.segment));
+        let listed = messages.len();
         let found: Vec<_> = {
             let state = self.state.lock();
             messages
@@ -400,6 +401,11 @@ impl QueueBuilder<'_> {
                 .filter_map(|message| self.resolve(&state, message, is_damaged))
                 .collect()
         };
+        if found.len() < listed {
+            tracing::warn!(vhost = %queue.vhost, queue = %queue.name, messages = listed - found.len(),
+                "a snapshot refers to messages that this member no longer has; the comparison of \
+                 replicas that follows restores those that were not removed meanwhile");
+        }
         let missing = found.iter().filter(|(_, at)| at.is_none());
         let missing: Vec<_> = missing
             .map(|(message, _)| (message, [&message.blob[..]]))
