@@ -58,6 +58,31 @@ fn a_restarted_node_adds_nothing_to_a_full_queue_whose_size_it_does_not_know() {
     assert_eq!(other.ready("full"), CAPACITY);
 }
 
+#[test]
+fn a_restarted_node_adds_nothing_to_a_full_classic_queue_of_another_node() {
+    let mut cluster = TestCluster::start();
+    let home = cluster.channel(1);
+    home.declare(&QueueSpec::durable("full").argument("x-capacity-messages", CAPACITY as i32));
+    home.declare(&QueueSpec::durable("marker"));
+    let filling = (0..=CAPACITY).map(|number| number.to_string());
+    cluster.channel(1).put_all("full", filling);
+
+    // The home reports the size within a second of a start, so one round can miss the case.
+    for _ in 0..3 {
+        cluster.kill(2);
+        cluster.restart(&[2]);
+        let publisher = cluster.channel(2);
+        publisher.confirm_select();
+        for number in 0..CAPACITY {
+            publisher.publish(&Publication::to_queue("full", format!("{number}")));
+        }
+        publisher.sync();
+        // Whatever the node has admitted reaches the home before this message.
+        cluster.channel(2).put_all("marker", ["m"]);
+        assert_eq!(home.ready("full"), CAPACITY + 1);
+    }
+}
+
 fn expect_blocking_on_every_node(cluster: &TestCluster, are_all_members: bool) {
     let home = cluster.channel(1);
     for (kind, spec) in [

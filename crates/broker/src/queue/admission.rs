@@ -34,7 +34,7 @@ use broker_core::flow::{
     CapacityLimits, DiskLimit, DiskPass, Fullness, FullnessChange, OverfullLine, QueueSubject,
     UnderfullLine,
 };
-use broker_core::metadata::{GroupId, QueueId};
+use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, QueueCounts};
 use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
@@ -134,9 +134,8 @@ pub(crate) struct AdmissionState {
     /// overfull.
     wait_list: WaitList<Arc<ChannelState>, ParkedPublish>,
     round_robin: RoundRobinState,
-    /// The group of a queue that existed at this node's start, until its leader has reported its size.
-    /// The estimate is outdated until then, unless this node's replica has caught up.
-    outdated_in: Option<GroupId>,
+    /// Whether the queue existed at this node's start, and no other node has reported its size since.
+    awaits_size: bool,
     /// Whether a memory pool is full and the queue exceeds its share of it.
     over_share: bool,
     /// Whether the last message that was checked did not fit in memory.
@@ -217,7 +216,7 @@ impl AdmissionState {
             last_admitted_at: Timestamp::default(),
             wait_list: WaitList::default(),
             round_robin: RoundRobinState::default(),
-            outdated_in: None,
+            awaits_size: false,
             over_share: false,
             is_out_of_memory: false,
             memory: MemoryLimit::of(settings),
@@ -314,15 +313,17 @@ impl AdmissionState {
 
     /// Returns whether only the leader can tell if the queue has capacity. Otherwise each restart of a
     /// node could add a capacity's worth of messages to a full queue.
-    fn is_size_unknown(&self, context: &QueueContext) -> bool {
-        self.outdated_in.is_some_and(|group| {
-            self.fullness.limits().is_some() && !context.groups.has_caught_up(group)
-        })
+    fn is_size_unknown(&self, context: &QueueContext, queue: &Queue) -> bool {
+        self.awaits_size
+            && self.fullness.limits().is_some()
+            && context
+                .peers()
+                .is_some_and(|peers| peers.must_ask_for_capacity(queue))
     }
 
-    fn must_park(&self, context: &QueueContext, now: Timestamp) -> bool {
+    fn must_park(&self, context: &QueueContext, queue: &Queue, now: Timestamp) -> bool {
         self.fullness.is_overfull()
-            || self.is_size_unknown(context)
+            || self.is_size_unknown(context, queue)
             || self.wait_list.any_parked()
             || self.round_robin.is_contended(now)
             || self.releasing
@@ -400,10 +401,10 @@ impl AdmissionControl {
         self.state.lock().is_some()
     }
 
-    /// Records that this node is starting, and so does not know the size of a replicated queue yet.
-    pub(crate) fn mark_size_outdated(&self, group: GroupId) {
+    /// Records that this node is starting, and so does not know the queue's size yet.
+    pub(crate) fn mark_size_outdated(&self) {
         if let Some(state) = self.state.lock().as_mut() {
-            state.outdated_in = Some(group);
+            state.awaits_size = true;
         }
     }
 
@@ -451,7 +452,7 @@ impl AdmissionControl {
         } else if state.passes_disk_limit(publish.disk_pass) {
             state.must_park_with_disk_pass(context, channel.id)
         } else {
-            state.must_park(context, now)
+            state.must_park(context, queue, now)
         };
         if must_park || !state.has_memory(context, queue, load) {
             self.hold(context, queue, &mut state, channel);
@@ -603,7 +604,7 @@ impl AdmissionControl {
         state.memory.update(0, under_way_bytes);
         if let Some((messages, bytes)) = size {
             state.estimate.set_remote(messages, bytes);
-            state.outdated_in = None;
+            state.awaits_size = false;
         }
         self.update_fullness(context, queue, now, &mut state);
     }
@@ -790,7 +791,7 @@ impl AdmissionControl {
         if can_publish && needs_grants {
             state.take_granted(context, queue, now, &mut released);
             released.reports = state.take_reports(now);
-        } else if can_publish && !state.is_size_unknown(context) {
+        } else if can_publish && !state.is_size_unknown(context, queue) {
             state.take_round_robin(context, queue, now, &mut released);
         }
         record_exit(context, queue, ParkExit::Enqueued, &released.messages);

@@ -17,6 +17,10 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// A queue was created, or its limits have changed.
     fn limits_changed(&self, queue: &Queue);
 
+    /// Returns whether publishers must wait for the leader's grants, given that no node has reported the
+    /// queue's size since this one started.
+    fn must_ask_for_capacity(&self, queue: &Queue) -> bool;
+
     /// A consumer has left its queue.
     fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId);
 

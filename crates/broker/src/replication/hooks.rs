@@ -183,10 +183,17 @@ impl PeerEvents for Replication {
 
     fn limits_changed(&self, queue: &Queue) {
         self.gossip.depths.track_limits(queue);
-        if let QueueDriver::Replicated(group) = queue.driver
-            && self.context().is_starting()
-        {
-            queue.admission.mark_size_outdated(group);
+        if self.context().is_starting() {
+            queue.admission.mark_size_outdated();
+        }
+    }
+
+    fn must_ask_for_capacity(&self, queue: &Queue) -> bool {
+        match queue.driver {
+            QueueDriver::Replicated(group) => !self.context().groups.has_caught_up(group),
+            // Publishes for a home that is down must be refused, not held.
+            QueueDriver::Remote(_) => self.links.is_up(queue.home),
+            QueueDriver::Logged(_) | QueueDriver::Transient => false,
         }
     }
 

@@ -100,6 +100,7 @@ impl AdmissionControl {
     pub(crate) fn holds_commit(
         &self,
         context: &QueueContext,
+        queue: &Queue,
         load: Load,
         has_had_turn: bool,
         disk_pass: DiskPass,
@@ -116,7 +117,7 @@ impl AdmissionControl {
         } else if has_had_turn {
             !state.has_resources(context)
         } else {
-            state.must_park(context, clock::now()) || lacks_capacity
+            state.must_park(context, queue, clock::now()) || lacks_capacity
         };
         must_wait && !state.closed
     }

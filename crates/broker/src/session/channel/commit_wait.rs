@@ -112,7 +112,7 @@ impl WaitingCommit {
         for (at, target) in self.targets.iter().enumerate() {
             let (queue, admission) = (&target.queue, &target.queue.admission);
             let (load, has_had_turn) = (target.load, target.has_had_turn);
-            if !admission.holds_commit(node.context(), load, has_had_turn, DiskPass::None) {
+            if !admission.holds_commit(node.context(), queue, load, has_had_turn, DiskPass::None) {
                 continue;
             }
             // Weighing may read messages from the disk, so it is done at most once.
@@ -124,7 +124,7 @@ impl WaitingCommit {
             } else {
                 DiskPass::None
             };
-            if !admission.holds_commit(node.context(), load, has_had_turn, pass) {
+            if !admission.holds_commit(node.context(), queue, load, has_had_turn, pass) {
                 continue;
             }
             node.context().flow.block_if_alarmed(&channel.connection);
