@@ -17,10 +17,7 @@ use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
 use crate::parallel;
-use crate::segment::{self, VerifiedSegment};
-
-/// The segments that a thread takes at a time. Fewer are not worth starting one.
-const SEGMENTS_PER_STEP: usize = 256;
+use crate::segment::{self, SEGMENTS_PER_STEP, VerifiedSegment};
 
 /// Returns the files that hold less than the listing requires: the checkpoint file, then journal
 /// files from the oldest on, then segments. `listing` is `None` if there is no valid manifest.

@@ -7,10 +7,12 @@ use super::reader::{Contents, SegmentFile};
 use super::recovered::SegmentToRead;
 use super::writer::{self, SegmentWriter};
 use super::{
-    RecoveredItem, RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store, VerifiedSegment,
+    RecoveredItem, RecoveredItems, SEGMENTS_PER_STEP, SegmentKey, SegmentSpan, SegmentStore, Store,
+    VerifiedSegment,
 };
 use crate::error::{IoContext, Result};
 use crate::location::{Location, StoreId};
+use crate::parallel;
 
 impl SegmentStore {
     /// Returns the items in the store's segments with their locations, oldest first. All count as
@@ -66,19 +68,43 @@ impl SegmentStore {
         let mut stores = Vec::from_iter(self.stores.lock().clone());
         stores.sort_unstable_by_key(|(store, _)| *store);
         let mut verified = verified.into_iter().peekable();
-        let mut table = Vec::new();
-        for (store, held) in stores {
+        let mut others = Vec::new();
+        for (store, held) in &stores {
             let unloaded = held.accounting.lock().unloaded();
-            let has_one_segment = held.accounting.lock().segment_count() == 1;
-            for key in unloaded.into_iter().map(|segment| (store, segment)) {
-                if let Some(found) = verified.next_if(|found| found.key == key) {
-                    held.writer.lock().verified = found.contents.filter(|_| has_one_segment);
-                    continue;
+            for key in unloaded.into_iter().map(|segment| (*store, segment)) {
+                match verified.next_if(|found| found.key == key) {
+                    Some(found) => held.keep_index(found),
+                    None => others.push((key, held)),
                 }
-                self.check_index(key, &mut table)?;
             }
         }
-        Ok(())
+        let steps = Vec::from_iter(others.chunks(SEGMENTS_PER_STEP));
+        let threads = self.files.disk().parallel_syncs().min(steps.len());
+        let left = parallel::try_map("verify", threads, &steps, |step| {
+            let left = step
+                .iter()
+                .filter(|(key, held)| self.verify_unlisted(*key, held).is_none());
+            Ok(Vec::from_iter(left.map(|(key, _)| *key)))
+        })?;
+        // The index of a large segment takes megabytes, so these are read one at a time.
+        let mut table = Vec::new();
+        left.into_iter()
+            .flatten()
+            .try_for_each(|key| self.check_index(key, &mut table))
+    }
+
+    /// Verifies and lists a small segment that the manifest lacks. Returns `None` for any other.
+    fn verify_unlisted(&self, key: SegmentKey, held: &Store) -> Option<()> {
+        let manifest = self.files.manifest()?;
+        if manifest.segment_bytes(key) > 0 {
+            return None;
+        }
+        let (found, listed) =
+            VerifiedSegment::read_unlisted(self.files.disk(), key, &self.files.path(key))?;
+        // The first save follows a sync of all files.
+        manifest.note_segment(key, listed);
+        held.keep_index(found);
+        Some(())
     }
 
     /// Reads the index of a segment into `table`.
@@ -199,6 +225,14 @@ impl SegmentStore {
             self.queue_removal(vec![key]);
         }
         Ok(())
+    }
+}
+
+impl Store {
+    /// Keeps the index for `recover_verified`, if this is the store's only segment.
+    fn keep_index(&self, found: VerifiedSegment) {
+        let has_one_segment = self.accounting.lock().segment_count() == 1;
+        self.writer.lock().verified = found.contents.filter(|_| has_one_segment);
     }
 }
 

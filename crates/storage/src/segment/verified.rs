@@ -10,6 +10,9 @@ use crate::manifest::{FINGERPRINT_OFFSET, ListedSegment};
 
 /// The most entries of a segment that stay in memory until its store is loaded.
 const KEPT_ENTRIES_MAX: usize = 16;
+const FINGERPRINT_END: u64 = FINGERPRINT_OFFSET + size_of::<u32>() as u64;
+/// The segments that a thread verifies at a time. Fewer are not worth starting one.
+pub(crate) const SEGMENTS_PER_STEP: usize = 256;
 
 /// A segment that holds what the manifest lists, and whose index is readable.
 #[derive(Debug)]
@@ -28,27 +31,54 @@ impl VerifiedSegment {
         path: &Path,
         listed: ListedSegment,
     ) -> Option<Self> {
-        let fingerprint = listed.fingerprint.to_le_bytes();
-        let fingerprint_bytes = fingerprint.len() as u64;
-        if !(FINGERPRINT_OFFSET + fingerprint_bytes..=SMALL_FILE_BYTES).contains(&listed.bytes) {
+        if !(FINGERPRINT_END..=SMALL_FILE_BYTES).contains(&listed.bytes) {
             return None;
         }
-        let mut segment = SegmentFile::adopted(key, path.to_path_buf(), disk.open(path).ok()?);
-        segment.durable_bytes = listed.bytes;
-        let len = segment.len().ok()?;
-        if !(listed.bytes..=SMALL_FILE_BYTES).contains(&len)
-            || segment.read(FINGERPRINT_OFFSET, fingerprint_bytes).ok()? != fingerprint
-        {
-            return None;
-        }
-        let contents = segment.contents().ok()??;
-        let is_kept = !contents.closed
-            && contents.end == len
-            && listed.bytes == len
-            && (1..=KEPT_ENTRIES_MAX).contains(&contents.entries.len());
-        Some(Self {
+        let (found, contents) = read_small(disk, key, path, listed.bytes)?;
+        (found.fingerprint == listed.fingerprint).then(|| Self {
             key,
-            contents: is_kept.then(|| Box::new(contents)),
+            contents: kept(contents, found.bytes).filter(|_| found == listed),
         })
     }
+
+    /// Like `read`, for a segment that was written after the manifest's last save. A crash during the
+    /// flush of many queues leaves one for each. Also returns what to list for it.
+    pub(super) fn read_unlisted(
+        disk: &dyn Disk,
+        key: SegmentKey,
+        path: &Path,
+    ) -> Option<(Self, ListedSegment)> {
+        let (found, contents) = read_small(disk, key, path, 0)?;
+        let contents = Some(kept(contents, found.bytes)?);
+        Some((Self { key, contents }, found))
+    }
+}
+
+/// Returns the length, the fingerprint and the index of a small file that has at least `durable_bytes`.
+fn read_small(
+    disk: &dyn Disk,
+    key: SegmentKey,
+    path: &Path,
+    durable_bytes: u64,
+) -> Option<(ListedSegment, Contents)> {
+    let mut segment = SegmentFile::adopted(key, path.to_path_buf(), disk.open(path).ok()?);
+    segment.durable_bytes = durable_bytes;
+    let bytes = segment.len().ok()?;
+    if !(durable_bytes..=SMALL_FILE_BYTES).contains(&bytes) {
+        return None;
+    }
+    let checksum = segment.read(FINGERPRINT_OFFSET, FINGERPRINT_END - FINGERPRINT_OFFSET);
+    let fingerprint = u32::from_le_bytes(checksum.ok()?.try_into().ok()?);
+    Some((
+        ListedSegment { bytes, fingerprint },
+        segment.contents().ok()??,
+    ))
+}
+
+/// Returns the index of an open segment with few items and no torn tail.
+fn kept(contents: Contents, file_bytes: u64) -> Option<Box<Contents>> {
+    let is_kept = !contents.closed
+        && contents.end == file_bytes
+        && (1..=KEPT_ENTRIES_MAX).contains(&contents.entries.len());
+    is_kept.then(|| Box::new(contents))
 }

@@ -484,6 +484,31 @@ fn a_small_store_is_loaded_without_a_read_after_a_strict_start() {
 }
 
 #[test]
+fn a_strict_start_keeps_and_lists_small_segments_that_the_manifest_lacks() {
+    let disk = SimulatedDisk::default();
+    let moved = append(open(&disk).segments(), STORE, 1..3);
+    let (storage, mut recovery) =
+        Storage::open_on(Arc::new(disk.clone()), Path::new("/data"), options()).unwrap();
+    recovery.make_strict().unwrap();
+    disk.fail_read_after(Some(0));
+    let recovered = storage.segments().recover_verified(STORE);
+    assert_eq!(recovered, Some(expected(&moved)));
+    disk.fail_read_after(None);
+
+    let (shelf, replayed, _) =
+        crate::support::model_owner::Shelf::recover(storage.segments(), recovery, None).unwrap();
+    storage.start::<Bytes>(replayed, shelf.clone()).unwrap();
+    storage.attach(shelf).unwrap();
+    drop(storage);
+    open_strictly(&disk).unwrap();
+    let first_item_end = moved[1].1.offset as usize;
+    disk.damage(&segment_names(&disk)[0], |bytes| {
+        bytes.truncate(first_item_end)
+    });
+    assert!(matches!(open_strictly(&disk), Err(StorageError::Lost(_))));
+}
+
+#[test]
 fn a_kept_index_is_not_used_for_a_store_that_holds_anything_else() {
     let disk = SimulatedDisk::default();
     let stores = [1, 2, 3, 4].map(StoreId);
