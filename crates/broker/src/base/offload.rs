@@ -2,6 +2,9 @@
 //!
 //! A queue runs on whichever thread has work for it. That thread also serves others: it may be the
 //! one that polls all sockets, or the one that applies log entries for all queues.
+//!
+//! Keep this off frequent paths. The thread that takes over has a heap arena of its own, so each
+//! hand-over leaves freed memory behind and faults in new pages.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 

@@ -1,6 +1,8 @@
 //! Loads the segments of a store on first use after a start: counts their items, repairs their ends
 //! and lists their contents.
 
+use std::sync::Arc;
+
 use super::accounting::SegmentSummary;
 use super::format::SegmentKind;
 use super::reader::{Contents, SegmentFile};
@@ -35,6 +37,17 @@ impl SegmentStore {
             }
         }
         Ok(RecoveredItems::new(&self.files, sources))
+    }
+
+    /// Returns whether the store has any segment.
+    pub fn has_segments(&self, store: StoreId) -> bool {
+        self.store(store).is_some()
+    }
+
+    /// Returns whether `recover_verified` would succeed now. It does not wait for a writer.
+    pub fn has_verified_index(&self, store: StoreId) -> bool {
+        let is_kept = |held: Arc<Store>| Some(held.writer.try_lock()?.verified.is_some());
+        self.store(store).and_then(is_kept) == Some(true)
     }
 
     /// Like `recover`, without I/O, for a small store whose index `Recovery::make_strict` has kept.

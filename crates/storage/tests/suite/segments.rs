@@ -475,7 +475,10 @@ fn a_small_store_is_loaded_without_a_read_after_a_strict_start() {
     let storage = open_strictly(&disk).unwrap();
     let segments = storage.segments();
     disk.fail_read_after(Some(0));
+    assert!(segments.has_verified_index(STORE));
     assert_eq!(segments.recover_verified(STORE), Some(expected(&moved)));
+    assert!(segments.has_segments(STORE) && !segments.has_verified_index(STORE));
+    assert!(!segments.has_segments(StoreId(6)));
     assert_eq!(segments.usage(STORE).live_items, 2);
     disk.fail_read_after(None);
     moved.extend(append(segments, STORE, 3..4));

@@ -37,14 +37,17 @@ impl IndexReader {
         })
     }
 
-    /// Returns all items without any I/O, if the start has kept them from its verification.
-    pub(super) fn take_verified(&mut self, source: &SegmentSource) -> Option<Vec<RecoveredItem>> {
+    /// Returns all items without any I/O, if there are none or the start has kept them from its verification.
+    pub(super) fn take_known(&mut self, source: &SegmentSource) -> Option<Vec<RecoveredItem>> {
         if self.unread.is_some() {
             return None;
         }
-        let items = source.segments.recover_verified(source.store)?;
+        let mut items = Vec::new();
+        if source.segments.has_segments(source.store) {
+            items = source.segments.recover_verified(source.store)?;
+            source.count_loaded_segment();
+        }
         self.unread = Some(Vec::new());
-        source.count_loaded_segment();
         Some(items)
     }
 
@@ -111,6 +114,11 @@ impl SegmentSource {
             driver: queue.driver,
             segments: Arc::clone(context.storage.segments()),
         }
+    }
+
+    /// Returns whether `IndexReader::take_known` is expected to fail.
+    pub(super) fn needs_read(&self) -> bool {
+        self.segments.has_segments(self.store) && !self.segments.has_verified_index(self.store)
     }
 
     fn count_loaded_segment(&self) {

@@ -72,7 +72,7 @@ impl StateLock {
     pub(crate) fn lock(&self) -> StateGuard<'_> {
         let mut state = self.lock_unloaded();
         if state.unloaded.is_some() {
-            offload::blocking(|| load_all(&mut state));
+            offload::in_place(state.messages_to_load(), || load_all(&mut state));
         }
         state.machine.observe_clock(clock::offset_ms);
         state
@@ -189,8 +189,8 @@ impl StateGuard<'_> {
             _ => Vec::new(),
         };
         let mut read = Ok(());
-        if let Some(verified) = reader.take_verified(&unloaded.source) {
-            items = verified;
+        if let Some(known) = reader.take_known(&unloaded.source) {
+            items = known;
         } else {
             let source = unloaded.source.clone();
             read = self.while_unlocked(|| reader.read(&source, below, count_min, &mut items));
@@ -242,6 +242,19 @@ impl QueueState {
             records: records.into(),
         }));
         self.checkpoint = CheckpointState::from_checkpoint(checkpoint);
+    }
+
+    /// Estimates the messages that `load_all` handles. A queue that has just been declared has none.
+    #[cold]
+    fn messages_to_load(&self) -> u64 {
+        let left = self.unloaded.as_ref().map_or(0, |unloaded| {
+            if unloaded.first_unread_id < u64::MAX && unloaded.source.needs_read() {
+                offload::MANY_MESSAGES
+            } else {
+                (unloaded.items.len() - unloaded.loaded) as u64
+            }
+        });
+        left + self.machine.counts().messages()
     }
 
     /// Restores the items with ids less than `below` that no unread segment can precede. Returns
