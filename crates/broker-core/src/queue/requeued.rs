@@ -70,7 +70,13 @@ impl RequeuedMessages {
     /// Returns the next message of a FIFO that has this front.
     pub(super) fn first(&self, fifo: u32, front: Option<TablePosition>) -> Option<TablePosition> {
         if self.ranked.is_empty() {
-            return self.plain_of(fifo).take(1).chain(front).min();
+            // A queue without groups has one FIFO, and so needs no search.
+            let plain = match self.plain.first() {
+                None => return front,
+                Some((own, place)) if *own == fifo => Some(*place),
+                Some(_) => self.plain_of(fifo).next(),
+            };
+            return plain.zip(front).map(|(a, b)| a.min(b)).or(plain).or(front);
         }
         self.merged_with(fifo, front.into_iter()).next()
     }
