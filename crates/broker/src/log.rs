@@ -331,6 +331,34 @@ impl GroupLogs {
         });
     }
 
+    /// Stages messages of another node that share their queues and their `meta`, all at once.
+    pub(crate) fn publish_run(
+        &self,
+        backlog: &WriteBacklog,
+        (group, queues): (GroupId, &[u64]),
+        (meta, messages): (&EntryMeta, &[NewMessage<'_>]),
+        completions: impl Iterator<Item = Completion>,
+    ) {
+        debug_assert!(
+            self.is_open(),
+            "a message before the logs are open would be lost"
+        );
+        let logged = is_logged(group, meta);
+        self.with_group(group, |group| {
+            backlog.stage(
+                &group.window,
+                messages.iter().map(NewMessage::blob_len).sum(),
+            );
+            let mut staged = group.staging.begin();
+            staged.commands(messages.len(), logged, completions, |batch| {
+                begin_batch(batch);
+                for message in messages {
+                    batch::put_publish(batch, meta, queues.iter().copied(), message);
+                }
+            });
+        });
+    }
+
     /// Stages the publishes that a channel has collected. If they need a disk write anyway, the
     /// buffered commands are added to the same batch.
     pub(crate) fn publish_batch(

@@ -112,7 +112,11 @@ fn queue_depth(queue: &Queue) -> (u64, u64) {
 /// Tells admission control that a batch for queues without a local replica has completed, so
 /// its messages are no longer in flight.
 pub(crate) fn on_remote_batch_completed(engine: &Engine, payload: &[u8]) {
-    for command in BatchCommands::of(payload).into_iter().flatten() {
+    let Ok(mut commands) = BatchCommands::of(payload) else {
+        return;
+    };
+    let mut limited = Vec::new();
+    while let Some(command) = commands.next() {
         let Ok(BatchCommand::Publish {
             targets,
             blob_at,
@@ -122,23 +126,27 @@ pub(crate) fn on_remote_batch_completed(engine: &Engine, payload: &[u8]) {
         else {
             continue;
         };
-        for queue in targets
+        let queues = targets
             .iter()
-            .filter_map(|queue| engine.context.queue(QueueId(queue)))
-        {
-            if queue.admission.is_unrestricted() {
-                continue;
+            .filter_map(|id| engine.context.queue(QueueId(id)));
+        limited.clear();
+        limited.extend(queues.filter(|queue| !queue.admission.is_unrestricted()));
+        for (at, len) in commands.run_from((blob_at, blob_len)) {
+            for queue in &limited {
+                let blob = payload.get(at as usize..(at + len) as usize);
+                let Some(blob) = blob.and_then(Blob::parse) else {
+                    continue;
+                };
+                let load = Load::of(queue.logical_bytes(blob.lengths()), u64::from(len));
+                queue.admission.remote_size_changed(
+                    &engine.context,
+                    queue,
+                    clock::now(),
+                    None,
+                    load,
+                );
+                engine.release_parked(queue);
             }
-            let blob = payload.get(blob_at as usize..(blob_at + blob_len) as usize);
-            let Some(blob) = blob.and_then(Blob::parse) else {
-                continue;
-            };
-            let bytes = queue.logical_bytes(blob.lengths());
-            let load = Load::of(bytes, u64::from(blob_len));
-            queue
-                .admission
-                .remote_size_changed(&engine.context, &queue, clock::now(), None, load);
-            engine.release_parked(&queue);
         }
     }
 }

@@ -6,6 +6,7 @@
 //! given up.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -25,7 +26,8 @@ use crate::base::clock;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
 use crate::format::batch::{
-    BatchCommand, BatchCommands, BatchError, Blob, message_bytes, publishes_max,
+    BatchCommand, BatchCommands, BatchError, Blob, EntryMeta, IdList, NewMessage, message_bytes,
+    publishes_max,
 };
 use crate::format::outcome::{LOST, QUEUE_DELETED, UNLEASED};
 use crate::log::completion::{Completion, PeerReceipt};
@@ -36,6 +38,9 @@ use crate::replication::Replication;
 use crate::replication::gossip::queue_depth::on_remote_batch_completed;
 use crate::replication::protocol::Wire;
 use crate::replication::remote_outcomes::AnsweredBatch;
+
+/// Messages from another node are staged together up to this size, so that entries keep their usual size.
+const RUN_BYTES_MAX: usize = 16 << 10;
 
 /// A stand-in for a replica group that forwards batches to the classic queues of one other node. It
 /// has no log of its own, because the other node logs the messages.
@@ -226,6 +231,108 @@ impl RemoteBatchReceipt {
     }
 }
 
+/// Replaces `run` with the message at `first` and the similar ones that follow it. After an error, it
+/// has those before the unreadable one.
+fn read_run<'a>(
+    commands: &mut BatchCommands<'a>,
+    batch: &'a [u8],
+    first: (u32, u32),
+    run: &mut Vec<NewMessage<'a>>,
+) -> Result<(), BatchError> {
+    run.clear();
+    let mut next = Some(first);
+    while let Some((at, len)) = next {
+        let end = at as usize + len as usize;
+        let blob = batch.get(at as usize..end).and_then(Blob::parse);
+        run.push(blob.ok_or(BatchError::InvalidMessage(at))?.as_new_message());
+        if end - first.0 as usize >= RUN_BYTES_MAX {
+            break;
+        }
+        next = commands.next_similar_publish();
+    }
+    Ok(())
+}
+
+/// Consecutive messages of another node's batch that have the same targets and the same `meta`.
+struct MessageRun<'a> {
+    meta: EntryMeta,
+    targets: IdList<'a>,
+    messages: &'a [NewMessage<'a>],
+    first_position: u32,
+}
+
+impl MessageRun<'_> {
+    fn positions(&self) -> Range<u32> {
+        self.first_position..self.first_position + self.messages.len() as u32
+    }
+
+    fn target_ids(&self) -> impl ExactSizeIterator<Item = QueueId> {
+        self.targets.iter().map(QueueId)
+    }
+
+    fn submit(
+        &self,
+        replication: &Replication,
+        receipt: &Arc<RemoteBatchReceipt>,
+        inline: &mut TransientBatch,
+    ) {
+        let (engine, context) = (&replication.engine, replication.context());
+        if self.messages.is_empty() {
+            return;
+        }
+        if self.target_ids().len() == 0 {
+            // These follow the messages before them. A barrier names no requester.
+            inline.flush(engine);
+            for message in self.messages {
+                engine.direct_replies.deliver_forwarded(engine, message);
+            }
+            return;
+        }
+        // Reject a message for a queue that may not be declared here yet. It would otherwise be
+        // confirmed, like a message for a deleted queue.
+        if context.is_starting() || self.target_ids().any(|id| !engine.is_known_queue(id)) {
+            self.positions().for_each(|own| receipt.reject_as_lost(own));
+            return;
+        }
+        let route = Route::of(self.target_ids().filter_map(|id| context.queue(id)));
+        receipt.add_limited_queues(&route);
+        if route.queues().count() < self.target_ids().len() {
+            self.record_deleted_queues(replication, receipt);
+        }
+        let outcomes = route.outcome_count() * self.messages.len() as u32;
+        receipt.pending.fetch_add(outcomes, Ordering::AcqRel);
+        let completion = |own| Completion::Peer(receipt.clone(), own);
+        if let Some(targets) = route.sole_group() {
+            let (run, completions) = (
+                (&self.meta, self.messages),
+                self.positions().map(completion),
+            );
+            context
+                .groups
+                .publish_run(&context.write_backlog, targets, run, completions);
+            return;
+        }
+        let route = Arc::new(route);
+        for (own, message) in self.positions().zip(self.messages) {
+            route.send(engine, &self.meta, message, inline, || completion(own));
+        }
+    }
+
+    /// Tells the sender that some of the targets have been deleted.
+    fn record_deleted_queues(&self, replication: &Replication, receipt: &RemoteBatchReceipt) {
+        let (context, tombstones) = (replication.context(), &replication.engine.tombstones);
+        for (own, message) in self.positions().zip(self.messages) {
+            receipt.rejected.lock().push(own | QUEUE_DELETED);
+            for id in self.target_ids().filter(|id| !context.has_queue(*id)) {
+                context.observe(id, || QueueEvent::ArrivedLate(message.body));
+            }
+            if self.target_ids().any(|id| tombstones.contains(id)) {
+                receipt.reject_as_lost(own);
+            }
+        }
+    }
+}
+
 impl Proxy {
     /// Submits a batch from another node, and responds when all its messages have outcomes.
     pub(super) fn accept_remote_batch(
@@ -267,70 +374,33 @@ impl Proxy {
         receipt: &Arc<RemoteBatchReceipt>,
         place: &mut u32,
     ) -> Result<(), BatchError> {
-        let mut inline = TransientBatch::default();
-        let submitted = BatchCommands::of(batch)?.try_for_each(|command| {
-            let BatchCommand::Publish {
-                meta,
-                targets,
-                blob_at,
-                blob_len,
-            } = command?
-            else {
-                return Ok(());
-            };
-            let bytes = batch.get(blob_at as usize..(blob_at + blob_len) as usize);
-            let blob = bytes.and_then(Blob::parse);
-            let blob = blob.ok_or(BatchError::InvalidMessage(blob_at))?;
-            let own = std::mem::replace(place, *place + 1);
-            if targets.iter().len() == 0 {
-                // It follows the messages before it. A barrier names no requester.
-                inline.flush(&replication.engine);
-                let replies = &replication.engine.direct_replies;
-                replies.deliver_forwarded(&replication.engine, &blob.as_new_message());
-                return Ok(());
-            }
-            let mut ids = targets.iter().map(QueueId);
-            // Reject a message for a queue that may not be declared here yet. It would otherwise be
-            // confirmed, like a message for a deleted queue.
-            if replication.context().is_starting()
-                || ids.any(|queue| !replication.engine.is_known_queue(queue))
-            {
-                receipt.reject_as_lost(own);
-                return Ok(());
-            }
-            let queues = targets
-                .iter()
-                .filter_map(|queue| replication.context().queue(QueueId(queue)));
-            let route = Arc::new(Route::of(queues));
-            receipt.add_limited_queues(&route);
-            if route.queues().count() < targets.iter().len() {
-                receipt.rejected.lock().push(own | QUEUE_DELETED);
-                for id in targets
-                    .iter()
-                    .map(QueueId)
-                    .filter(|id| !replication.context().has_queue(*id))
-                {
-                    replication
-                        .context()
-                        .observe(id, || QueueEvent::ArrivedLate(blob.body));
+        let mut commands = BatchCommands::of(batch)?;
+        let (mut inline, mut run) = (TransientBatch::default(), Vec::new());
+        let mut submitted = Ok(());
+        while submitted.is_ok()
+            && let Some(command) = commands.next()
+        {
+            match command {
+                Ok(BatchCommand::Publish {
+                    meta,
+                    targets,
+                    blob_at,
+                    blob_len,
+                }) => {
+                    submitted = read_run(&mut commands, batch, (blob_at, blob_len), &mut run);
+                    let run = MessageRun {
+                        meta: meta.on_clock_ahead_by(clock_offset_ms),
+                        targets,
+                        messages: &run,
+                        first_position: *place,
+                    };
+                    *place += run.messages.len() as u32;
+                    run.submit(replication, receipt, &mut inline);
                 }
-                let mut ids = targets.iter().map(QueueId);
-                if ids.any(|queue| replication.engine.tombstones.contains(queue)) {
-                    receipt.reject_as_lost(own);
-                }
+                Ok(_) => {}
+                Err(fault) => submitted = Err(fault),
             }
-            receipt
-                .pending
-                .fetch_add(route.outcome_count(), Ordering::AcqRel);
-            route.send(
-                &replication.engine,
-                &meta.on_clock_ahead_by(clock_offset_ms),
-                &blob.as_new_message(),
-                &mut inline,
-                || Completion::Peer(receipt.clone(), own),
-            );
-            Ok(())
-        });
+        }
         inline.flush(&replication.engine);
         submitted
     }
