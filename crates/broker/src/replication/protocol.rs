@@ -311,7 +311,7 @@ pub(super) enum Wire {
         number: u64,
         batch: Bytes,
     },
-    /// The result of a `Publish`, with the positions of the rejected messages. `proxy::publish` marks
+    /// The result of a `Publish`, with the positions of the rejected messages. `format::outcome` marks
     /// those that are lost.
     PublishResult {
         number: u64,

@@ -1,8 +1,9 @@
-//! Access to queues that another node leads. `server` and `remote_channel` run on the leader; the
-//! other modules run mainly on the node of the client.
+//! Access to queues that another node leads. `server`, `remote_channel` and `accept_publish` run on the
+//! leader; the other modules run mainly on the node of the client.
 //!
 //! [`Proxy`] owns the state, and the modules add their methods to it.
 
+mod accept_publish;
 mod capacity;
 mod close;
 pub(crate) mod consumer;
