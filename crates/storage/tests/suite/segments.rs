@@ -498,8 +498,16 @@ fn a_strict_start_keeps_and_lists_small_segments_that_the_manifest_lacks() {
     assert_eq!(recovered, Some(expected(&moved)));
     disk.fail_read_after(None);
 
-    let (shelf, replayed, _) =
-        crate::support::model_owner::Shelf::recover(storage.segments(), recovery, None).unwrap();
+    // An owner that loads no segment, because loading would list it too.
+    let (empty, unused) = Storage::open_on(
+        Arc::new(SimulatedDisk::default()),
+        Path::new("/data"),
+        options(),
+    )
+    .unwrap();
+    let (shelf, ..) =
+        crate::support::model_owner::Shelf::recover(empty.segments(), unused, None).unwrap();
+    let replayed = recovery.replay(|_| Ok::<_, StorageError>(())).unwrap();
     storage.start::<Bytes>(replayed, shelf.clone()).unwrap();
     storage.attach(shelf).unwrap();
     drop(storage);
