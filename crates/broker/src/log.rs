@@ -191,13 +191,13 @@ fn stage_barriers(staged: &mut StagingGuard<'_, Completion>, barriers: Vec<Compl
     }
 }
 
-/// One message for queues of one group.
+/// Messages that have the same `meta`, for the same queues of one group.
 pub(crate) struct PublishCommand<'a> {
     /// The ids of the target queues.
     pub(crate) queues: &'a [u64],
     pub(crate) meta: &'a EntryMeta,
-    pub(crate) message: &'a NewMessage<'a>,
-    /// Whether the message must survive a restart.
+    pub(crate) messages: &'a [NewMessage<'a>],
+    /// Whether the messages must survive a restart.
     pub(crate) logged: bool,
 }
 
@@ -288,68 +288,42 @@ impl GroupLogs {
         Some(then(&remote))
     }
 
-    /// Stages a publish to queues of one group. This is the only time the message's bytes are
-    /// copied.
+    /// Stages messages of one publisher, each with a completion. This is the only time that their bytes
+    /// are copied.
     pub(crate) fn publish(
         &self,
         group: GroupId,
         backlog: &WriteBacklog,
-        publication: &PublishCommand<'_>,
-        completion: Completion,
+        command: &PublishCommand<'_>,
+        completions: impl IntoIterator<Item = Completion>,
     ) {
-        let PublishCommand {
+        let &PublishCommand {
             queues,
             meta,
-            message,
+            messages,
             logged,
-        } = publication;
+        } = command;
         debug_assert!(
             self.is_open(),
             "a message before the logs are open would be lost"
         );
-        if group != LOCAL_GROUP
-            && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
-                &completion
-        {
-            channel.connection.depend_on_cluster();
-        }
-        self.with_group(group, |group| {
-            let position = backlog.stage(&group.window, message.blob_len());
-            if let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
-                &completion
+        let bytes = messages.iter().map(NewMessage::blob_len).sum();
+        let mut completions = completions.into_iter().peekable();
+        self.with_group(group, |log| {
+            let position = backlog.stage(&log.window, bytes);
+            if let Some(Completion::Channel { channel, .. } | Completion::Commit { channel, .. }) =
+                completions.peek()
             {
+                if group != LOCAL_GROUP {
+                    channel.connection.depend_on_cluster();
+                }
                 let holds = &channel.connection.write_holds;
-                holds.charge(backlog, if *logged { message.blob_len() } else { 0 });
+                holds.charge(backlog, if logged { bytes } else { 0 });
                 if let Some(position) = position {
-                    holds.add(&group.window, position);
+                    holds.add(&log.window, position);
                 }
             }
-            group.staging.stage(*logged, Some(completion), |batch| {
-                begin_batch(batch);
-                batch::put_publish(batch, meta, queues.iter().copied(), message);
-            });
-        });
-    }
-
-    /// Stages messages of another node that share their queues and their `meta`, all at once.
-    pub(crate) fn publish_run(
-        &self,
-        backlog: &WriteBacklog,
-        (group, queues): (GroupId, &[u64]),
-        (meta, messages): (&EntryMeta, &[NewMessage<'_>]),
-        completions: impl Iterator<Item = Completion>,
-    ) {
-        debug_assert!(
-            self.is_open(),
-            "a message before the logs are open would be lost"
-        );
-        let logged = is_logged(group, meta);
-        self.with_group(group, |group| {
-            backlog.stage(
-                &group.window,
-                messages.iter().map(NewMessage::blob_len).sum(),
-            );
-            let mut staged = group.staging.begin();
+            let mut staged = log.staging.begin();
             staged.commands(messages.len(), logged, completions, |batch| {
                 begin_batch(batch);
                 for message in messages {

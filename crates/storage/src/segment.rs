@@ -48,7 +48,7 @@ use self::reader::SegmentFile;
 pub(crate) use self::reader::{has_damaged_checksum, read_ids};
 pub use self::recovered::{RecoveredItem, RecoveredItems, SegmentSpan};
 use self::used_sequences::UsedSequences;
-pub(crate) use self::verified::{SEGMENTS_PER_STEP, VerifiedSegment};
+pub(crate) use self::verified::{VerifiedSegment, verify_in_parallel};
 use self::writer::SegmentWriter;
 use crate::disk::{Disk, DiskFile, read_full_at};
 use crate::error::{IoContext, IoOperation, Result, StorageError};

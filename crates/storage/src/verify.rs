@@ -16,8 +16,7 @@ use crate::journal::scan::{FileAge, Scanner};
 use crate::location::FileId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment, Listing};
-use crate::parallel;
-use crate::segment::{self, SEGMENTS_PER_STEP, VerifiedSegment};
+use crate::segment::{self, VerifiedSegment, verify_in_parallel};
 
 /// Returns the files that hold less than the listing requires: the checkpoint file, then journal
 /// files from the oldest on, then segments. `listing` is `None` if there is no valid manifest.
@@ -46,9 +45,7 @@ pub(crate) fn verify(
         losses.extend(kind.map(|kind| Loss { path, file, kind }));
     }
     let (segments, dir) = (Vec::from_iter(&listing.segments), dir.join(SEGMENTS));
-    let steps = Vec::from_iter(segments.chunks(SEGMENTS_PER_STEP));
-    let threads = disk.parallel_syncs().min(steps.len());
-    let found = parallel::try_map("verify", threads, &steps, |&step| {
+    let found = verify_in_parallel(disk, &segments, |step| {
         let (mut losses, mut verified) = (Vec::new(), Vec::new());
         for &(key, listed) in step {
             let path = dir.join(segment::file_name(*key));

@@ -76,7 +76,7 @@ impl RequeuedMessages {
                 Some((own, place)) if *own == fifo => Some(*place),
                 Some(_) => self.plain_of(fifo).next(),
             };
-            return plain.zip(front).map(|(a, b)| a.min(b)).or(plain).or(front);
+            return plain.into_iter().chain(front).min();
         }
         self.merged_with(fifo, front.into_iter()).next()
     }

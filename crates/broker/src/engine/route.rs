@@ -322,14 +322,14 @@ impl Route {
             let publication = PublishCommand {
                 queues,
                 meta,
-                message,
+                messages: std::slice::from_ref(message),
                 logged: log::is_logged(*group, meta),
             };
             engine.context.groups.publish(
                 *group,
                 &engine.context.write_backlog,
                 &publication,
-                completion(),
+                [completion()],
             );
         }
         if !self.transient.is_empty() {
@@ -351,12 +351,15 @@ pub(crate) fn stage_replies(
         let command = PublishCommand {
             queues: &[],
             meta,
-            message: &reply.envelope(),
+            messages: &[reply.envelope()],
             logged: false,
         };
-        context
-            .groups
-            .publish(reply.group, &context.write_backlog, &command, completion());
+        context.groups.publish(
+            reply.group,
+            &context.write_backlog,
+            &command,
+            [completion()],
+        );
     }
 }
 

@@ -9,12 +9,11 @@ use super::reader::{Contents, SegmentFile};
 use super::recovered::SegmentToRead;
 use super::writer::{self, SegmentWriter};
 use super::{
-    RecoveredItem, RecoveredItems, SEGMENTS_PER_STEP, SegmentKey, SegmentSpan, SegmentStore, Store,
-    VerifiedSegment,
+    RecoveredItem, RecoveredItems, SegmentKey, SegmentSpan, SegmentStore, Store, VerifiedSegment,
+    verify_in_parallel,
 };
 use crate::error::{IoContext, Result};
 use crate::location::{Location, StoreId};
-use crate::parallel;
 
 impl SegmentStore {
     /// Returns the items in the store's segments with their locations, oldest first. All count as
@@ -91,9 +90,7 @@ impl SegmentStore {
                 }
             }
         }
-        let steps = Vec::from_iter(others.chunks(SEGMENTS_PER_STEP));
-        let threads = self.files.disk().parallel_syncs().min(steps.len());
-        let left = parallel::try_map("verify", threads, &steps, |step| {
+        let left = verify_in_parallel(self.files.disk(), &others, |step| {
             let left = step
                 .iter()
                 .filter(|(key, held)| self.verify_unlisted(*key, held).is_none());

@@ -6,13 +6,27 @@ use std::path::Path;
 use super::open_files::SegmentKey;
 use super::reader::{Contents, SMALL_FILE_BYTES, SegmentFile};
 use crate::disk::Disk;
+use crate::error::Result;
 use crate::manifest::{FINGERPRINT_OFFSET, ListedSegment};
+use crate::parallel;
 
 /// The most entries of a segment that stay in memory until its store is loaded.
 const KEPT_ENTRIES_MAX: usize = 16;
 const FINGERPRINT_END: u64 = FINGERPRINT_OFFSET + size_of::<u32>() as u64;
 /// The segments that a thread verifies at a time. Fewer are not worth starting one.
-pub(crate) const SEGMENTS_PER_STEP: usize = 256;
+const SEGMENTS_PER_STEP: usize = 256;
+
+/// Calls `verify` for consecutive slices of the segments, on as many threads as the disk can use.
+/// Returns the results in order.
+pub(crate) fn verify_in_parallel<T: Sync, R: Send>(
+    disk: &dyn Disk,
+    segments: &[T],
+    verify: impl Fn(&[T]) -> Result<R> + Sync,
+) -> Result<Vec<R>> {
+    let steps = Vec::from_iter(segments.chunks(SEGMENTS_PER_STEP));
+    let threads = disk.parallel_syncs().min(steps.len());
+    parallel::try_map("verify", threads, &steps, |step| verify(step))
+}
 
 /// A segment that holds what the manifest lists, and whose index is readable.
 #[derive(Debug)]

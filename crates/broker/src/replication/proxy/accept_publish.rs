@@ -19,6 +19,7 @@ use crate::format::batch::{
 };
 use crate::format::outcome::{LOST, QUEUE_DELETED, UNLEASED};
 use crate::log::completion::{Completion, PeerReceipt};
+use crate::log::{PublishCommand, is_logged};
 use crate::queue::Queue;
 use crate::queue::observer::QueueEvent;
 use crate::replication::Replication;
@@ -28,7 +29,7 @@ use crate::replication::protocol::Wire;
 const RUN_BYTES_MAX: usize = 16 << 10;
 
 /// Collects the outcomes of a batch from another node, and responds after the last one.
-pub(crate) struct RemoteBatchReceipt {
+struct RemoteBatchReceipt {
     replication: Weak<Replication>,
     from: NodeId,
     number: u64,
@@ -160,14 +161,17 @@ impl MessageRun<'_> {
         let outcomes = route.outcome_count() * self.messages.len() as u32;
         receipt.pending.fetch_add(outcomes, Ordering::AcqRel);
         let completion = |own| Completion::Peer(receipt.clone(), own);
-        if let Some(targets) = route.sole_group() {
-            let (run, completions) = (
-                (&self.meta, self.messages),
-                self.positions().map(completion),
-            );
+        if let Some((group, queues)) = route.sole_group() {
+            let command = PublishCommand {
+                queues,
+                meta: &self.meta,
+                messages: self.messages,
+                logged: is_logged(group, &self.meta),
+            };
+            let completions = self.positions().map(completion);
             context
                 .groups
-                .publish_run(&context.write_backlog, targets, run, completions);
+                .publish(group, &context.write_backlog, &command, completions);
             return;
         }
         let route = Arc::new(route);

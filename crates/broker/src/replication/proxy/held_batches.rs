@@ -75,13 +75,23 @@ impl Proxy {
     }
 
     fn knows_queues_of(&self, replication: &Replication, batch: &[u8]) -> bool {
-        let mut commands = BatchCommands::of(batch).into_iter().flatten().flatten();
-        !replication.context().is_starting()
-            && commands.all(|command| match command {
-                BatchCommand::Publish { targets, .. } => targets
-                    .iter()
-                    .all(|id| replication.engine.is_known_queue(QueueId(id))),
-                _ => true,
-            })
+        if replication.context().is_starting() {
+            return false;
+        }
+        // An unreadable batch is not held, but rejected when it is submitted.
+        let Ok(mut commands) = BatchCommands::of(batch) else {
+            return true;
+        };
+        let is_known = |id| replication.engine.is_known_queue(QueueId(id));
+        while let Some(Ok(command)) = commands.next() {
+            if let BatchCommand::Publish { targets, .. } = command {
+                if !targets.iter().all(is_known) {
+                    return false;
+                }
+                // These have the same targets.
+                while commands.next_similar_publish().is_some() {}
+            }
+        }
+        true
     }
 }
