@@ -418,7 +418,12 @@ impl InlineFlush for FrameOutbox {
             let mut slices = [IoSlice::new(&[]); SLICES_MAX];
             let count = state.buffer.chunks_vectored(&mut slices);
             // Errors are ignored here. The writer task will retry the write and report them.
-            let written = socket.try_write_vectored(&slices[..count]).unwrap_or(0);
+            let written = match &slices[..count] {
+                // The kernel has a shorter path for `send` than for `writev`.
+                [only] => socket.try_write(only),
+                several => socket.try_write_vectored(several),
+            };
+            let written = written.unwrap_or(0);
             state.buffer.advance(written);
             state.written_total += written as u64;
             state.writes += u64::from(written > 0);

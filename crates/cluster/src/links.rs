@@ -26,13 +26,13 @@ mod session;
 mod tcp;
 mod tick_grid;
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use rustc_hash::FxHashMap;
 use storage::LogStreamId;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -165,13 +165,13 @@ pub(crate) trait GroupHandler: Send + Sync {
 pub struct Links {
     node: NodeId,
     transport: OnceLock<Arc<dyn Transport>>,
-    groups: RwLock<HashMap<LogStreamId, Weak<dyn GroupHandler>>>,
-    calls: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
+    groups: RwLock<FxHashMap<LogStreamId, Weak<dyn GroupHandler>>>,
+    calls: Mutex<FxHashMap<u64, oneshot::Sender<Bytes>>>,
     service: OnceLock<Weak<dyn Service>>,
     call_ids: CallIds,
     sessions: session::Sessions,
     /// The fastest round trip to each node since its link came up.
-    round_trips: Mutex<HashMap<NodeId, Duration>>,
+    round_trips: Mutex<FxHashMap<NodeId, Duration>>,
     runtime: Handle,
     started_at: Instant,
 }

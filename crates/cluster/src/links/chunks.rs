@@ -50,6 +50,17 @@ impl Chunks {
 
     /// Writes and removes all bytes.
     pub(super) async fn write_to(&mut self, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        if self.complete.is_empty() {
+            out.write_all(&self.tail).await?;
+        } else {
+            self.write_vectored(out).await?;
+        }
+        self.complete.clear();
+        self.tail.clear();
+        out.flush().await
+    }
+
+    async fn write_vectored(&self, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let parts = self.complete.iter().map(|part| &part[..]);
         let tail = Some(&self.tail[..]).filter(|tail| !tail.is_empty());
         let mut slices = Vec::from_iter(parts.chain(tail).map(IoSlice::new));
@@ -60,9 +71,7 @@ impl Chunks {
                 written => IoSlice::advance_slices(&mut rest, written),
             }
         }
-        self.complete.clear();
-        self.tail.clear();
-        out.flush().await
+        Ok(())
     }
 
     fn end_tail(&mut self) {

@@ -1,7 +1,6 @@
 //! Another node as the TCP transport sees it: its address, the state of the outgoing link, the
 //! frames queued for it, and how to connect to it.
 
-use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
@@ -34,7 +34,7 @@ pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The other nodes.
 #[derive(Default)]
-pub(super) struct Peers(pub(super) RwLock<HashMap<NodeId, Arc<Peer>>>);
+pub(super) struct Peers(pub(super) RwLock<FxHashMap<NodeId, Arc<Peer>>>);
 
 impl Peers {
     pub(super) fn get(&self, node: NodeId) -> Option<Arc<Peer>> {
@@ -134,9 +134,13 @@ impl Peer {
             self.flooded.notify_one();
             return false;
         }
+        // The writer waits only after it has found the queue empty.
+        let is_first = waiting.bytes == 0;
         waiting.push(frame, is_urgent);
         drop(waiting);
-        self.frame_queued.notify_one();
+        if is_first {
+            self.frame_queued.notify_one();
+        }
         true
     }
 

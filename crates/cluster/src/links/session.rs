@@ -10,11 +10,11 @@
 
 mod state;
 
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use rustc_hash::FxHashMap;
 use storage::LogStreamId;
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ const UNACKED_BYTES_MAX: usize = 1 << 30;
 pub(super) struct Sessions {
     process: u64,
     /// Bounded by the number of nodes that have been members.
-    by_node: RwLock<HashMap<NodeId, Arc<Session>>>,
+    by_node: RwLock<FxHashMap<NodeId, Arc<Session>>>,
 }
 
 impl Default for Sessions {

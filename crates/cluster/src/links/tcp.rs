@@ -6,6 +6,7 @@
 //! on the wire = (length u32 · frame | flagged length u32 · piece of a frame)*
 //! ```
 
+mod idle_timer;
 mod inbound;
 mod outbound;
 mod unanswered;

@@ -9,6 +9,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{self, Instant};
 
+use super::idle_timer::IdleTimer;
 use super::unanswered::UnansweredHandshakes;
 use super::{
     ECHO_MEMBER, ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX,
@@ -96,11 +97,11 @@ async fn serve(
     let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
+    let mut silence = IdleTimer::new(SILENCE_MAX);
     loop {
         prepare_read(&mut buffer);
-        let read = time::timeout(SILENCE_MAX, stream.read_buf(&mut buffer))
-            .await
-            .map_err(|_| LinkError::TimedOut)??;
+        let read = silence.limit(Instant::now(), stream.read_buf(&mut buffer));
+        let read = read.await.ok_or(LinkError::TimedOut)??;
         if read == 0 {
             return Ok(());
         }

@@ -5,9 +5,11 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::AsyncReadExt;
 use tokio::time::{self, Instant};
 
+use super::idle_timer::IdleTimer;
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
 use crate::links::peer::{LinkConfig, Peer, Peers};
 use crate::links::relay::{self, LinkPath};
@@ -126,13 +128,13 @@ async fn write_link(
     let writing = async {
         let mut out = Chunks::with_capacity(COPY_BUFFER_BYTES);
         let mut gather_until = Instant::now();
+        let mut idle = IdleTimer::new(HEARTBEAT_EVERY);
         loop {
             let arrived = peer.frame_queued.notified();
             let round_bytes = peer.take(&mut out);
             if out.is_empty() {
                 let idle_since = Instant::now();
-                let arrived = time::timeout_at(idle_since + HEARTBEAT_EVERY, arrived);
-                if arrived.await.is_ok() && !peer.is_closed() {
+                if idle.limit(idle_since, arrived).await.is_some() && !peer.is_closed() {
                     let now = Instant::now();
                     if now >= idle_since + GATHER_AFTER_IDLE {
                         gather_until = now + GATHER_FOR;
@@ -161,11 +163,19 @@ async fn write_link(
             std::future::pending().await
         }
     };
+    let ending = async {
+        tokio::select! {
+            () = echo => None,
+            () = peer.flooded.notified() => None,
+            stream = direct => Some(stream),
+        }
+    };
+    // In this set it is polled only after its own wake-ups, and not for every frame.
+    let mut ending = FuturesUnordered::from_iter([ending]);
     let next = tokio::select! {
-        () = echo => None,
-        () = peer.flooded.notified() => None,
+        biased;
+        next = ending.next() => next.flatten(),
         () = writing => None,
-        stream = direct => Some(stream),
     };
     peer.set_up(false);
     if let Some(links) = links.upgrade() {
