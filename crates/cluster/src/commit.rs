@@ -33,6 +33,10 @@ pub(crate) trait CommitTarget: Send + Sync {
     /// Returns whether applying a small entry never blocks and is faster than waking another
     /// thread.
     fn can_apply_inline(&self) -> bool;
+    /// Returns whether `committed` only wakes a task, which takes no longer for a large entry.
+    fn only_notifies(&self) -> bool {
+        false
+    }
 }
 
 /// The tag of a journal record. It names the group and the shard to notify when the record is
@@ -86,6 +90,10 @@ impl CommitWork {
         }
     }
 
+    fn only_notifies(&self) -> bool {
+        matches!(self, CommitWork::Committed { target, .. } if target.only_notifies())
+    }
+
     fn bytes(&self) -> u64 {
         match self {
             CommitWork::Committed { at, .. } => at.map_or(0, |at| u64::from(at.len)),
@@ -96,6 +104,9 @@ impl CommitWork {
 
 /// Returns whether the work takes less time than waking another thread.
 fn can_apply_inline(work: &[CommitWork]) -> bool {
+    if work.iter().all(CommitWork::only_notifies) {
+        return true;
+    }
     work.len() <= INLINE_ENTRIES_MAX
         && work.iter().map(CommitWork::bytes).sum::<u64>() <= INLINE_BYTES_MAX
         && work.iter().all(CommitWork::can_apply_inline)

@@ -190,7 +190,10 @@ impl CommitTarget for JournalDisk {
         }
     }
 
-    /// The callback only passes on a notification.
+    fn only_notifies(&self) -> bool {
+        true
+    }
+
     fn can_apply_inline(&self) -> bool {
         true
     }
