@@ -27,6 +27,7 @@ use broker_core::queue::{EntryId, KeyDecisions};
 use cluster::{BATCH_LARGE_BYTES, GroupStatus, NodeId, Staging, StagingGuard};
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use rustc_hash::FxBuildHasher;
 
 use self::completion::Completion;
 use self::pending_removals::PendingRemovals;
@@ -63,7 +64,7 @@ pub(crate) struct GroupLogs {
     groups: OnceLock<Vec<GroupLog>>,
     /// The groups that forward to other nodes, by group number. Bounded by the number of nodes that
     /// the cluster has ever had.
-    remote: DashMap<GroupId, GroupLog>,
+    remote: DashMap<GroupId, GroupLog, FxBuildHasher>,
 }
 
 struct GroupLog {

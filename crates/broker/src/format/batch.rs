@@ -129,7 +129,7 @@ pub(crate) struct EntryMeta {
 
 impl EntryMeta {
     /// Returns this with its times on a clock that is so many milliseconds ahead.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn on_clock_ahead_by(mut self, offset_ms: i64) -> Self {
         if offset_ms != 0 {
             // A time of 0 stands for none.

@@ -21,9 +21,12 @@ impl Arrivals {
     /// Counts the waits of the first deliveries among these, with one look-up for all that arrived together.
     pub(super) fn count_waits(&mut self, now: Timestamp, mut rest: &[&Delivery<MessageRef>]) {
         while let [first, later @ ..] = rest {
-            let (ids, arrived_at) = self.times.arrival_of(first.entry);
-            let mut messages = u64::from(!first.redelivered);
             rest = later;
+            if first.redelivered {
+                continue;
+            }
+            let (ids, arrived_at) = self.times.arrival_of(first.entry);
+            let mut messages = 1;
             while let [next, later @ ..] = rest
                 && ids.contains(&next.entry.0)
             {

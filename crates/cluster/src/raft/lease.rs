@@ -84,9 +84,9 @@ impl FollowerAcks {
         term: u64,
         lease: Duration,
     ) -> bool {
-        let acks = self.0.lock();
+        let (acks, now) = (self.0.lock(), Instant::now());
         let follows = |member: &u64| {
-            let is_fresh = |ack: &Ack| ack.term == term && ack.sent_at.elapsed() < lease;
+            let is_fresh = |ack: &Ack| ack.term == term && now - ack.sent_at < lease;
             *member == leader || acks.get(member).is_some_and(is_fresh)
         };
         is_majority(voters, follows)

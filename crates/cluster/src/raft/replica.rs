@@ -143,8 +143,7 @@ impl Replica {
     /// Returns the term in which this node is the leader, according to openraft.
     pub(super) fn leading_term(&self) -> Option<u64> {
         let metrics = self.raft.get()?.server_metrics();
-        let metrics = metrics.borrow_watched();
-        (metrics.state == ServerState::Leader).then(|| metrics.vote.leader_id.term)
+        leading_term_of(&metrics.borrow_watched())
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -224,10 +223,14 @@ impl Replica {
 
     /// As `has_lease`, but exact at the time of the call. See `lease`.
     pub(super) fn has_lease_now(&self) -> bool {
-        let (Some(raft), Some(term)) = (self.raft.get(), self.leading_term()) else {
+        let Some(metrics) = self.raft.get().map(Raft::server_metrics) else {
             return false;
         };
-        let members = Arc::clone(&raft.server_metrics().borrow_watched().membership_config);
+        let metrics = metrics.borrow_watched();
+        let Some(term) = leading_term_of(&metrics) else {
+            return false;
+        };
+        let members = &metrics.membership_config;
         let (leader, lease) = (self.node().0, self.lease);
         // During a membership change, both voter sets need a majority.
         let mut sets = members.membership().get_joint_config().iter();
@@ -279,6 +282,10 @@ impl Replica {
             _ => voters,
         }
     }
+}
+
+fn leading_term_of(metrics: &RaftServerMetrics<TypeConfig>) -> Option<u64> {
+    (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
 }
 
 /// Returns a future that completes when the role, the vote, the leader or the members differ from

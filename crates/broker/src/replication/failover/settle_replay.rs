@@ -26,6 +26,7 @@ use broker_core::queue::{EntryId, Settlement};
 use cluster::{CallIds, NodeId};
 use dashmap::DashMap;
 use parking_lot::Mutex;
+use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -64,7 +65,7 @@ type Entries = SmallVec<[EntryId; 2]>;
 /// The settlements of this node's clients that are not known to be committed, by group.
 #[derive(Default)]
 pub(in crate::replication) struct SettlementBuffer {
-    groups: DashMap<GroupId, GroupSettlements>,
+    groups: DashMap<GroupId, GroupSettlements, FxBuildHasher>,
     barrier_ids: CallIds,
     /// How often a link to any node has broken or come up.
     link_changes: AtomicU64,

@@ -151,16 +151,18 @@ impl Membership {
         wanted: &QueueDeclaration,
         reserved: &Range<u32>,
     ) -> Option<u32> {
+        if !replication
+            .engine
+            .metadata
+            .read()
+            .creates_replicated_queue(wanted)
+        {
+            return None;
+        }
         let has_majority =
             |index: &u32| self.has_majority_in(replication, GroupId::from_index(*index));
         let mut usable = Vec::from_iter((0..reserved.start).filter(has_majority));
-        if usable.len() == reserved.start as usize
-            || !replication
-                .engine
-                .metadata
-                .read()
-                .creates_replicated_queue(wanted)
-        {
+        if usable.len() == reserved.start as usize {
             return None;
         }
         if usable.is_empty() {

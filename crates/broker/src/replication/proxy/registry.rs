@@ -13,6 +13,7 @@ use dashmap::DashMap;
 use dashmap::iter::{Iter, IterMut};
 use dashmap::mapref::one::{Ref, RefMut};
 use parking_lot::RwLock;
+use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 
 use super::consumer::Attachment;
@@ -25,11 +26,11 @@ type Consumers = SmallVec<[ConsumerId; 4]>;
 
 #[derive(Default)]
 pub(crate) struct Attachments {
-    by_consumer: DashMap<ConsumerId, Attachment>,
+    by_consumer: DashMap<ConsumerId, Attachment, FxBuildHasher>,
     by_queue: RwLock<BTreeSet<(QueueId, ChannelId, ConsumerId)>>,
     by_connection: RwLock<BTreeSet<(ConnectionId, ConsumerId)>>,
     /// The single active consumer of each replicated queue, which may be on another node.
-    active: DashMap<QueueId, ConsumerId>,
+    active: DashMap<QueueId, ConsumerId, FxBuildHasher>,
 }
 
 impl Attachments {
@@ -82,11 +83,13 @@ impl Attachments {
         self.by_consumer.get_mut(consumer)
     }
 
-    pub(in crate::replication) fn iter(&self) -> Iter<'_, ConsumerId, Attachment> {
+    pub(in crate::replication) fn iter(&self) -> Iter<'_, ConsumerId, Attachment, FxBuildHasher> {
         self.by_consumer.iter()
     }
 
-    pub(in crate::replication) fn iter_mut(&self) -> IterMut<'_, ConsumerId, Attachment> {
+    pub(in crate::replication) fn iter_mut(
+        &self,
+    ) -> IterMut<'_, ConsumerId, Attachment, FxBuildHasher> {
         self.by_consumer.iter_mut()
     }
 
