@@ -544,8 +544,7 @@ impl Transport for InstantTransport {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_spare_member_gets_fewer_requests_and_replaces_one_that_stalls() {
+fn connect_instant_nodes() -> (HashMap<NodeId, Arc<Links>>, [Arc<InstantTransport>; 3]) {
     let nodes = HashMap::from(NODES.map(|node| (node, Links::new(node))));
     let transports = NODES.map(|from| {
         let transport = Arc::new(InstantTransport {
@@ -556,6 +555,34 @@ async fn a_spare_member_gets_fewer_requests_and_replaces_one_that_stalls() {
         nodes[&from].connect(transport.clone());
         transport
     });
+    (nodes, transports)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_notice_travels_with_an_entry_that_is_already_proposed() {
+    let (nodes, transports) = connect_instant_nodes();
+    let disks = <[Arc<StallingDisk>; 3]>::default();
+    let group = open_group_on(&nodes, LogStreamId(1), &disks).await;
+    let frames = || transports[0].frames.load(Ordering::Relaxed);
+    let mut fewest_frames = usize::MAX;
+    for round in 1..=5 {
+        let before = frames();
+        disks.iter().for_each(|disk| disk.stall());
+        propose(&group[0], 1).await;
+        // The second proposal is made while the first one waits for the disks.
+        tokio::join!(biased; propose(&group[0], 1), async { disks.iter().for_each(|disk| disk.resume()) });
+        for member in &group {
+            assert_eq!(member.machine().applied.load(Ordering::Relaxed), 2 * round);
+        }
+        fewest_frames = fewest_frames.min(frames() - before);
+    }
+    // Each follower gets two entries and one notice. A round can also have heartbeats.
+    assert_eq!(fewest_frames, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_member_gets_fewer_requests_and_replaces_one_that_stalls() {
+    let (nodes, transports) = connect_instant_nodes();
     let disks = <[Arc<StallingDisk>; 3]>::default();
     let times = RaftTimeouts {
         commit_notice_delay_ms: 5,

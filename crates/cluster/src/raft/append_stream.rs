@@ -33,6 +33,8 @@ const WINDOW_REQUESTS: usize = 64;
 /// A slow reply means a busy member, whose next entries come later. The delay of a notice grows with
 /// the time of the last reply, to at most this multiple.
 const NOTICE_DELAY_FACTOR_MAX: u32 = 5;
+/// The least delay of a notice while a proposal is about to be appended.
+const PROPOSAL_WAIT: Duration = Duration::from_millis(1);
 /// The least time from a small request to the next one, for a member that is spare (`spare_members`).
 const SPARE_INTERVAL: Duration = Duration::from_millis(5);
 /// A request with this many entries is not small. Its member may be catching up.
@@ -145,10 +147,13 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
 
     fn hold(&mut self, notice: Append) {
         let earlier = self.notice.take().map(|(_, at)| at);
-        let delay = (2 * self.reply_time).clamp(
+        let mut delay = (2 * self.reply_time).clamp(
             self.notice_delay,
             self.notice_delay * NOTICE_DELAY_FACTOR_MAX,
         );
+        if self.replica.log.expects_entries() {
+            delay = delay.max(PROPOSAL_WAIT);
+        }
         let at = earlier.unwrap_or_else(|| Instant::now() + delay);
         self.notice = Some((notice, at));
     }

@@ -14,7 +14,7 @@ mod state;
 use std::io;
 use std::mem;
 use std::ops::{Bound, RangeBounds};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -52,6 +52,8 @@ struct LogInner {
     /// Machine index of the last entry that openraft has committed since the start.
     commit_index: AtomicU64,
     commit_schedule: Mutex<CommitSchedule>,
+    /// Set by a proposal, and cleared by the next append.
+    expects_entries: AtomicBool,
     writes: PendingWrites,
     /// Has one more reference for each pending record that a vote must not overtake.
     vote_barriers: Arc<()>,
@@ -73,6 +75,7 @@ impl RaftLog {
             applied: OnceLock::new(),
             commit_index: AtomicU64::new(0),
             commit_schedule: Mutex::default(),
+            expects_entries: AtomicBool::new(false),
             writes: PendingWrites::default(),
             vote_barriers: Arc::default(),
         }))
@@ -109,6 +112,15 @@ impl RaftLog {
 
     pub(crate) fn disk(&self) -> &dyn LogDisk {
         &*self.0.disk
+    }
+
+    pub(super) fn on_proposal(&self) {
+        self.0.expects_entries.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether a proposal has been made since the last append. It may never be appended.
+    pub(super) fn expects_entries(&self) -> bool {
+        self.0.expects_entries.load(Ordering::Relaxed)
     }
 
     pub(super) fn writes(&self) -> &PendingWrites {

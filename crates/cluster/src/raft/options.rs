@@ -14,7 +14,8 @@ pub struct RaftTimeouts {
     pub election_ms_max: u64,
     /// The least time that a leader waits for further entries, which carry its commit index, before it sends
     /// that index by itself. Followers apply entries that much later.
-    /// With 0, a member that no commit waits for also gets each entry at once.
+    /// With 0, a member that no commit waits for also gets each entry at once, and the index waits only
+    /// for entries that are already proposed.
     pub commit_notice_delay_ms: u64,
 }
 

@@ -120,6 +120,9 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     pub(super) fn send_to_raft(&self, request: ProposerRequest) {
+        if let ProposerRequest::Propose(..) = request {
+            self.replica.log.on_proposal();
+        }
         if let Some(proposals) = self.proposals.get()
             && let Err(unsent) = proposals.send(request)
         {

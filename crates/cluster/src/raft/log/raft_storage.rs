@@ -75,6 +75,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     {
         let mut entries = entries.into_iter().peekable();
         if entries.peek().is_some() {
+            self.0.expects_entries.store(false, Ordering::Relaxed);
             self.note_committed_with_entry();
         }
         let mut callback = Some(callback);
