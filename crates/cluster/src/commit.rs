@@ -30,13 +30,16 @@ pub(crate) trait CommitTarget: Send + Sync {
     fn abandon(&self, why: Abandoned);
     /// Returns whether the record at this index of the stream has been processed.
     fn has_applied(&self, stream: LogStreamId, index: u64) -> bool;
-    /// Returns whether applying a small entry never blocks and is faster than waking another
-    /// thread.
-    fn can_apply_inline(&self) -> bool;
-    /// Returns whether `committed` only wakes a task, which takes no longer for a large entry.
-    fn only_notifies(&self) -> bool {
-        false
-    }
+    fn apply_cost(&self) -> ApplyCost;
+}
+
+/// The time that `CommitTarget::committed` takes.
+pub(crate) enum ApplyCost {
+    /// It only wakes a task, whatever the size of the entry.
+    Constant,
+    /// It never blocks, and for a small entry is faster than waking another thread.
+    BySize,
+    MayBlock,
 }
 
 /// The tag of a journal record. It names the group and the shard to notify when the record is
@@ -83,15 +86,11 @@ impl CommitWork {
         }
     }
 
-    fn can_apply_inline(&self) -> bool {
+    fn apply_cost(&self) -> ApplyCost {
         match self {
-            CommitWork::Committed { target, .. } => target.can_apply_inline(),
-            CommitWork::Abandon { .. } => false,
+            CommitWork::Committed { target, .. } => target.apply_cost(),
+            CommitWork::Abandon { .. } => ApplyCost::MayBlock,
         }
-    }
-
-    fn only_notifies(&self) -> bool {
-        matches!(self, CommitWork::Committed { target, .. } if target.only_notifies())
     }
 
     fn bytes(&self) -> u64 {
@@ -104,12 +103,13 @@ impl CommitWork {
 
 /// Returns whether the work takes less time than waking another thread.
 fn can_apply_inline(work: &[CommitWork]) -> bool {
-    if work.iter().all(CommitWork::only_notifies) {
-        return true;
-    }
-    work.len() <= INLINE_ENTRIES_MAX
-        && work.iter().map(CommitWork::bytes).sum::<u64>() <= INLINE_BYTES_MAX
-        && work.iter().all(CommitWork::can_apply_inline)
+    let is_small = work.len() <= INLINE_ENTRIES_MAX
+        && work.iter().map(CommitWork::bytes).sum::<u64>() <= INLINE_BYTES_MAX;
+    work.iter().all(|work| match work.apply_cost() {
+        ApplyCost::Constant => true,
+        ApplyCost::BySize => is_small,
+        ApplyCost::MayBlock => false,
+    })
 }
 
 /// The work queue of one commit thread. Bounded by what its groups have in flight.

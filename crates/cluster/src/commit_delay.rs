@@ -163,7 +163,7 @@ mod tests {
     use storage::{LogStreamId, Position};
 
     use super::*;
-    use crate::commit::CommitTarget;
+    use crate::commit::{ApplyCost, CommitTarget};
     use crate::machine::Abandoned;
 
     #[derive(Default)]
@@ -190,9 +190,9 @@ mod tests {
             self.is_applied.load(Ordering::Relaxed)
         }
 
-        fn can_apply_inline(&self) -> bool {
+        fn apply_cost(&self) -> ApplyCost {
             self.is_offered_inline.store(true, Ordering::Relaxed);
-            true
+            ApplyCost::BySize
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use storage::{AppendError, Journal, LogStreamId, Payload, Position};
 
-use crate::commit::{CommitShards, CommitTarget, Tag};
+use crate::commit::{ApplyCost, CommitShards, CommitTarget, Tag};
 use crate::machine::Abandoned;
 use crate::raft::{LogDisk, LogDone, control_stream};
 
@@ -190,12 +190,8 @@ impl CommitTarget for JournalDisk {
         }
     }
 
-    fn only_notifies(&self) -> bool {
-        true
-    }
-
-    fn can_apply_inline(&self) -> bool {
-        true
+    fn apply_cost(&self) -> ApplyCost {
+        ApplyCost::Constant
     }
 
     /// Returns whether the log has been given the record's position. `RaftGroup::has_applied` says
@@ -227,8 +223,8 @@ impl CommitTarget for UrgentRecord {
 
     fn abandon(&self, _why: Abandoned) {}
 
-    fn can_apply_inline(&self) -> bool {
-        true
+    fn apply_cost(&self) -> ApplyCost {
+        ApplyCost::Constant
     }
 
     fn has_applied(&self, _stream: LogStreamId, _index: u64) -> bool {

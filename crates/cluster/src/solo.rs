@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use storage::{AppendError, Journal, LogStreamId, Position};
 
-use crate::commit::{CommitShards, CommitTarget, Tag};
+use crate::commit::{ApplyCost, CommitShards, CommitTarget, Tag};
 use crate::group::{
     AppliedObserver, Batch, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
     ReplicaGroup, Role,
@@ -244,8 +244,12 @@ impl<M: StateMachine> CommitTarget for SoloGroup<M> {
         self.applied_index.load(Ordering::Acquire) >= index
     }
 
-    fn can_apply_inline(&self) -> bool {
-        self.machine.can_apply_inline()
+    fn apply_cost(&self) -> ApplyCost {
+        if self.machine.can_apply_inline() {
+            ApplyCost::BySize
+        } else {
+            ApplyCost::MayBlock
+        }
     }
 }
 
