@@ -9,6 +9,10 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 
 /// Returns the CRC-32C of the bytes whose checksum is `crc`, followed by `bytes`.
 pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
+    // 0 is the initial state, which needs no `Digest`. Making one costs more than a small frame does.
+    if crc == 0 {
+        return crc32c(bytes);
+    }
     // A checksum is the complement of the state that has produced it.
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
     digest.update(bytes);

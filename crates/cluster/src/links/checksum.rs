@@ -17,9 +17,7 @@ pub fn frame_prefix<'a>(
     length: u32,
     parts: impl IntoIterator<Item = &'a [u8]>,
 ) -> [u8; PREFIX_BYTES] {
-    let mut parts = parts.into_iter();
-    let first = storage::crc32c(parts.next().unwrap_or_default());
-    let crc = parts.fold(first, storage::crc32c_append);
+    let crc = parts.into_iter().fold(0, storage::crc32c_append);
     let mut prefix = [0; PREFIX_BYTES];
     prefix.copy_from_slice([length, !length, crc].map(u32::to_le_bytes).as_flattened());
     prefix
