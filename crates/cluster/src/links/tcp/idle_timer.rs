@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 /// A link is quiet if its timer has run for this long.
-const QUIET_AFTER: Duration = Duration::from_millis(10);
+pub(super) const QUIET_AFTER: Duration = Duration::from_millis(10);
 
 pub(super) struct IdleTimer {
     time_max: Duration,

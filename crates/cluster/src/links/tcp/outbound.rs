@@ -9,7 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::io::AsyncReadExt;
 use tokio::time::{self, Instant};
 
-use super::idle_timer::IdleTimer;
+use super::idle_timer::{IdleTimer, QUIET_AFTER};
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
 use crate::links::peer::{LinkConfig, Peer, Peers};
 use crate::links::relay::{self, LinkPath};
@@ -22,11 +22,9 @@ const DRAINED_NOTICE_BYTES: usize = 512 << 10;
 /// The size of each buffer for the small parts of writes, which would otherwise grow from nothing.
 const COPY_BUFFER_BYTES: usize = 64 << 10;
 const REDIAL_AFTER_MAX: Duration = Duration::from_secs(1);
-/// After a pause of this length, the writer lets the other runnable tasks queue their frames first.
-/// Tokio would run it after each of them, which takes one write for each group's heartbeat.
-const GATHER_AFTER_IDLE: Duration = Duration::from_millis(10);
-/// For how long after the pause it does so. The replies to the other node's heartbeats can closely
-/// follow a frame of this node's own tick.
+/// For this long after a link was quiet, the writer lets the other runnable tasks queue their frames first.
+/// Tokio would run it after each of them, which takes one write for each group's heartbeat. The replies to
+/// the other node's heartbeats can closely follow a frame of this node's own tick.
 const GATHER_FOR: Duration = Duration::from_millis(10);
 
 pub(super) async fn maintain_link(
@@ -136,7 +134,7 @@ async fn write_link(
                 let idle_since = Instant::now();
                 if idle.limit(idle_since, arrived).await.is_some() && !peer.is_closed() {
                     let now = Instant::now();
-                    if now >= idle_since + GATHER_AFTER_IDLE {
+                    if now >= idle_since + QUIET_AFTER {
                         gather_until = now + GATHER_FOR;
                     }
                     if now < gather_until {
