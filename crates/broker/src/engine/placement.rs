@@ -96,7 +96,7 @@ impl Engine {
     ) -> Option<NodeId> {
         let hooks = self.cluster().filter(|_| !wanted.exclusive)?;
         let locator = locator_of_new_classic_queue(&metadata(), wanted)?;
-        if locator != LeaderLocator::Balanced {
+        if locator != LeaderLocator::Balanced || metadata().creates_replicated_queue(wanted) {
             return None;
         }
         let mut nodes = hooks.responsive_peers();
@@ -109,13 +109,13 @@ impl Engine {
     }
 }
 
-/// Returns `None` if the queue exists or would be replicated.
+/// Returns the locator that the queue would have as a classic one, or `None` if it exists.
 fn locator_of_new_classic_queue(
     metadata: &Metadata,
     wanted: &QueueDeclaration,
 ) -> Option<LeaderLocator> {
     let (vhost, name) = (metadata.vhost(&wanted.vhost).ok()?, wanted.queue.as_str());
-    if vhost.queue(name).is_some() || metadata.creates_replicated_queue(wanted) {
+    if vhost.queue(name).is_some() {
         return None;
     }
     let kind = QueueKind::Classic;
