@@ -4,9 +4,10 @@
 use integration_tests::request::queue_delete_if_empty;
 use integration_tests::stream::start_reading;
 use integration_tests::wire::Method;
-use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec};
+use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpec, print_note};
 use serde_json::json;
 
+use crate::host::Machines;
 use crate::local_cluster::{TestCluster, name_of, others};
 
 /// A channel on the leader of a new queue, and one on a follower.
@@ -29,6 +30,35 @@ fn deliveries_in_flight_to_a_cancelled_consumer_are_not_lost() {
     let tag = following.consume(&ConsumerSpec::of("q").no_ack());
     following.cancel(&tag);
     following.expect_deliveries((MESSAGES - following.ready("q")) as usize);
+}
+
+/// Messages that overtook the consumer's delivery watermark would wait, and so be ordered by priority.
+#[test]
+fn a_new_consumer_of_a_busy_group_gets_messages_in_publish_order() {
+    let machines = match Machines::with_slow_disks() {
+        Ok(machines) => machines,
+        Err(why) => return print_note(&format!("SKIPPED: {why}")),
+    };
+    let cluster = TestCluster::of_nodes(3, &["quorum.groups=1"]);
+    let (leading, following) = leader_and_follower(&cluster, "q0");
+    let queues = Vec::from_iter((0..24).map(|number| format!("q{number}")));
+    for queue in &queues {
+        leading.declare(&QueueSpec::quorum(queue));
+    }
+    let _slowed = machines.slow_disk(cluster.node(cluster.leader("q0", 1)), 100);
+    for round in queues.chunks(6) {
+        // The watermarks of the first queues are still in flight when the last one gets its consumer.
+        for queue in round {
+            following.consume(&ConsumerSpec::of(queue).no_ack());
+        }
+        following.publish_at_once(&[("low", 0), ("high", 9)].map(|(text, priority)| {
+            Publication::to_queue(&round[5], text).with(Properties {
+                priority: Some(priority),
+                ..Properties::persistent()
+            })
+        }));
+        assert_eq!(following.expect_texts(2), ["low", "high"]);
+    }
 }
 
 #[test]

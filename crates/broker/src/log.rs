@@ -672,6 +672,15 @@ impl GroupLogs {
         waited
     }
 
+    /// Like `flush_group`, but the commands also precede the batches that other nodes forward later,
+    /// unless the group is overloaded.
+    pub(crate) fn propose_early(&self, group: GroupId) {
+        self.with_group(group, |group| {
+            group.flush();
+            group.staging.propose_early();
+        });
+    }
+
     /// Passes all commands of a group to its log at once, even if they would wait for their turn.
     pub(crate) fn propose_all(&self, group: GroupId) {
         self.with_group(group, |group| {

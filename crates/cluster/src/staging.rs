@@ -139,8 +139,8 @@ impl<C: Send + 'static> Staging<C> {
         self.finish(state);
     }
 
-    /// Proposes the current batch as if it were large, because the journal is about to write.
-    pub(crate) fn propose_early(&self) {
+    /// Proposes the current batch as if it were large, for example because the journal is about to write.
+    pub fn propose_early(&self) {
         let mut state = self.state.lock();
         if state.commands > 0 && self.group.in_flight() < IN_FLIGHT_LARGE {
             state.end_batch();
