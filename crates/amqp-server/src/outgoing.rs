@@ -120,6 +120,7 @@ fn encode_deliver(
         let (small, on_splice) = buffer.splicing(first.owner, first.body);
         return encoder.deliver_spliced(small, channel, deliver, by_reference(first), on_splice);
     }
+    prefetch_ahead(rest);
     let frame_run = encoder.deliver_first(buffer.inline(), channel, deliver, content(first));
     // The broker passes equal names as the same slice, so comparing pointers is enough. A false
     // mismatch only starts a new run.
@@ -138,8 +139,19 @@ fn encode_deliver(
         && *redelivered == deliver.redelivered
         && !is_shared(message)
     {
+        prefetch_ahead(behind);
         encoder.deliver_next(buffer.inline(), &frame_run, *delivery_tag, content(message));
         *rest = behind;
+    }
+}
+
+/// Prefetches the body of the delivery after the next one, so that it loads during two copies.
+#[inline(always)]
+fn prefetch_ahead(rest: &[Outgoing<'_>]) {
+    if let [_, Outgoing::Deliver { message, .. }, ..] = rest
+        && message.body.len() < SHARED_BODY_BYTES_MIN
+    {
+        message.prefetch_body();
     }
 }
 

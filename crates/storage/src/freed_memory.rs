@@ -3,8 +3,8 @@
 //! The glibc allocator trims only the top of a heap. Without these calls, one live buffer would
 //! keep all the memory below it resident forever, including everything that a deep queue once used.
 //!
-//! The calls have no safe wrapper, so this is one of the two places in the broker with unsafe
-//! code. The other is `low_water` in `amqp-server`.
+//! The calls have no safe wrapper, so this is one of the few places in the broker with unsafe
+//! code. `crates/README.md` lists them.
 
 /// Returns every free page to the system. This blocks the allocator, usually for milliseconds, so
 /// call it rarely and not on a thread that others wait for. Does nothing with another allocator.

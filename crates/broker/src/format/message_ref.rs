@@ -9,6 +9,7 @@ use bytes::Bytes;
 use storage::{FileId, Location, Position, Tier};
 
 use super::batch::Blob;
+use crate::base::cpu_cache;
 
 /// A batch in memory. The journal and all deliveries share the same bytes.
 #[derive(Debug)]
@@ -84,6 +85,19 @@ impl MessageRef {
         match self {
             MessageRef::Resident { len, .. } => u64::from(*len),
             MessageRef::Stored(_) | MessageRef::Paged(_) => 0,
+        }
+    }
+
+    /// Starts to load the names of a resident blob into the processor's cache. Small blobs lie so
+    /// close together that they need no hint.
+    #[inline(always)]
+    pub(crate) fn prefetch_header(&self) {
+        const HEADER_BYTES: usize = 128;
+        if let MessageRef::Resident { batch, at, len } = self
+            && *len as usize > HEADER_BYTES
+            && let Some(blob) = batch.bytes.get(*at as usize..)
+        {
+            cpu_cache::prefetch(blob, HEADER_BYTES);
         }
     }
 

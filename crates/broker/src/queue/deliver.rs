@@ -53,6 +53,7 @@ pub(crate) fn deliver(
     let mut read = Vec::new();
     let mut count = 0;
     for delivery in deliveries.clone() {
+        delivery.content.prefetch_header();
         let mut is_readable = true;
         // A stored message was read when it was offered.
         if delivery.content.segment_location().is_some() {
