@@ -57,7 +57,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         if open.is_paused() || leader == me && self.transfer.is_in_progress() {
             return;
         }
-        for (&sequence, OpenRequest { batch, .. }) in open.all.range(open.first_unsent..) {
+        for (&sequence, OpenRequest { batch, .. }) in open.all.range(open.due()) {
             if leader == me {
                 if let Some(outcome) = self.admit(me, (term, first_open), &batch.payload, || {
                     batch.payload.clone()
@@ -85,7 +85,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     /// Stops waiting for this node's outcomes, so that the requests are sent again.
     pub(super) fn stop_awaiting(&self, node: NodeId) {
         let mut open = self.requests.lock();
-        if open.awaited() == Some(node) {
+        if open.receiver.is_some_and(|(receiver, _)| receiver == node) {
             open.rewind(None);
         }
     }
