@@ -4,7 +4,7 @@
 //! thread (`writer`) writes what is queued, up to a limit (`pace`), syncs once, and passes the
 //! tags to the `FlushSink` in append order. Records that arrive during one sync form the next
 //! write, so group commit needs no timer. A *marker* takes a position in this order without being
-//! written. An *urgent* record overtakes the others.
+//! written. Records of *high priority* overtake the others, and an *urgent* one overtakes those too.
 //!
 //! The journal drops a payload once it is durable. The owner keeps the payloads that it still
 //! needs.
@@ -115,6 +115,7 @@ pub struct Journal<T> {
     pace: Arc<DiskPace>,
     record_bytes_max: u64,
     waiting_bytes_high: u64,
+    priority: Priority,
 }
 
 impl<T> Clone for Journal<T> {
@@ -137,9 +138,19 @@ impl<T> fmt::Debug for Journal<T> {
 }
 
 impl<T: Send + 'static> Journal<T> {
+    /// Returns a handle whose records and markers overtake those of other handles, and keep their
+    /// order among themselves. It suits a stream with little traffic whose replay does not depend on
+    /// its position among the others. That stream must use no other handle.
+    pub fn with_high_priority(&self) -> Self {
+        Self {
+            priority: Priority::High,
+            ..self.clone()
+        }
+    }
+
     /// Queues a record and returns at once. When the record is durable, its tag is passed to the
-    /// sink, in append order across all streams. The indexes of a stream should increase. This is
-    /// not enforced: the storage keeps the highest one and reports it after a restart.
+    /// sink, in append order across all streams of this priority. The indexes of a stream should increase.
+    /// This is not enforced: the storage keeps the highest one and reports it after a restart.
     pub fn append(
         &self,
         stream: LogStreamId,
@@ -147,7 +158,8 @@ impl<T: Send + 'static> Journal<T> {
         payload: impl Into<Payload>,
         tag: T,
     ) -> Result<(), AppendError> {
-        self.append_record(Priority::Normal, stream, index, payload.into(), tag)
+        self.queue
+            .append(self.prepare(stream, index, payload.into(), tag)?)
     }
 
     /// As `append`, for a small record that goes into the next write. It is written, reported and
@@ -168,7 +180,10 @@ impl<T: Send + 'static> Journal<T> {
         payload: impl Into<Payload>,
         tag: T,
     ) -> Result<(), AppendError> {
-        self.append_record(Priority::Urgent, stream, index, payload.into(), tag)
+        self.queue.append(PendingAppend {
+            priority: Priority::Urgent,
+            ..self.prepare(stream, index, payload.into(), tag)?
+        })
     }
 
     /// As `append`, but an idle journal waits for the next record, so that both share a sync. The
@@ -180,17 +195,19 @@ impl<T: Send + 'static> Journal<T> {
         payload: impl Into<Payload>,
         tag: T,
     ) -> Result<(), AppendError> {
-        self.append_record(Priority::WithNext, stream, index, payload.into(), tag)
+        self.queue.append(PendingAppend {
+            wakes_writer: false,
+            ..self.prepare(stream, index, payload.into(), tag)?
+        })
     }
 
-    fn append_record(
+    fn prepare(
         &self,
-        priority: Priority,
         stream: LogStreamId,
         index: u64,
         payload: Payload,
         tag: T,
-    ) -> Result<(), AppendError> {
+    ) -> Result<PendingAppend<T>, AppendError> {
         let bytes = payload.bytes();
         if bytes > self.record_bytes_max {
             return Err(AppendError::TooLarge {
@@ -205,8 +222,9 @@ impl<T: Send + 'static> Journal<T> {
             crc: payload.crc(),
             payload,
         });
-        self.queue.append(PendingAppend {
-            priority,
+        Ok(PendingAppend {
+            priority: self.priority,
+            wakes_writer: true,
             tag,
             stream,
             index,
@@ -215,7 +233,7 @@ impl<T: Send + 'static> Journal<T> {
     }
 
     /// Queues a marker, which is not written. Its tag is passed to the sink after the tags of
-    /// everything appended before it. A marker causes no sync of its own.
+    /// everything appended before it with at least its priority. A marker causes no sync of its own.
     pub fn append_marker(
         &self,
         stream: LogStreamId,
@@ -223,7 +241,8 @@ impl<T: Send + 'static> Journal<T> {
         tag: T,
     ) -> Result<(), AppendError> {
         self.queue.append(PendingAppend {
-            priority: Priority::Normal,
+            priority: self.priority,
+            wakes_writer: true,
             tag,
             stream,
             index,
@@ -371,6 +390,7 @@ pub(crate) fn start<T: Send + 'static>(
         pace: Arc::clone(pace),
         record_bytes_max: options.record_bytes_max,
         waiting_bytes_high: options.waiting_bytes_high,
+        priority: Priority::Normal,
     };
     Ok(StartedJournal {
         journal,

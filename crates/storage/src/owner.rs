@@ -23,7 +23,7 @@ pub struct Flushed<T> {
     pub at: Option<Position>,
 }
 
-/// Receives records once they are durable, in append order except for `Journal::append_urgent`.
+/// Receives records once they are durable, in append order within each priority.
 pub trait FlushSink<T>: Send + Sync {
     /// Called before `flushed` if records were written, with their payload bytes and the duration
     /// of the write and its sync.

@@ -46,7 +46,6 @@ impl Replication {
     /// Opens the links and the replica groups. The journal must be running.
     pub(crate) fn open(
         &self,
-
         journal: &storage::Journal<cluster::Tag>,
         commits: &cluster::CommitShards,
     ) -> Result<(), OpenError> {
@@ -141,7 +140,6 @@ impl Replication {
 
     async fn open_group<M: cluster::SnapshotMachine>(
         &self,
-
         stream: LogStreamId,
         machine: Arc<M>,
         members: &[NodeId],
@@ -153,7 +151,12 @@ impl Replication {
             None => ReplayedLog::new(stream, None)?,
         };
         log.continue_control(journal.last_index(cluster::control_stream(stream)));
-        let disk = JournalDisk::open(stream, journal.clone(), commits, M::checksum);
+        let journal = match stream {
+            // The node's lease needs these entries, however far its disk is behind with messages.
+            METADATA_STREAM => journal.with_high_priority(),
+            _ => journal.clone(),
+        };
+        let disk = JournalDisk::open(stream, journal, commits, M::checksum);
         let notes = Arc::new(JournalIndexer {
             engine: self.engine.weak_engine.clone(),
             stream,

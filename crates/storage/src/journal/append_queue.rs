@@ -13,17 +13,19 @@ use crate::error::{AppendError, Poisoned};
 use crate::location::LogStreamId;
 use crate::owner::FlushSink;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// A record overtakes the queued ones of a later variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Priority {
     Urgent,
+    High,
     Normal,
-    /// As `Normal`, but the journal thread is not woken.
-    WithNext,
 }
 
 /// A record or marker that has been appended but not yet reported to the sink.
 pub(super) struct PendingAppend<T> {
     pub(super) priority: Priority,
+    /// False if the next record follows at once, and should share the sync.
+    pub(super) wakes_writer: bool,
     pub(super) tag: T,
     pub(super) stream: LogStreamId,
     pub(super) index: u64,
@@ -70,7 +72,7 @@ pub(super) struct AppendQueue<T> {
 
 struct AppendQueueState<T> {
     records: VecDeque<PendingAppend<T>>,
-    urgent: Vec<PendingAppend<T>>,
+    overtaking: Vec<PendingAppend<T>>,
     phase: Phase,
     asleep: bool,
     seal_requested: bool,
@@ -89,7 +91,7 @@ impl<T> AppendQueue<T> {
     pub(super) fn new(sink: Arc<dyn FlushSink<T>>, last: HashMap<LogStreamId, u64>) -> Self {
         let state = AppendQueueState {
             records: VecDeque::new(),
-            urgent: Vec::new(),
+            overtaking: Vec::new(),
             phase: Phase::Open,
             asleep: false,
             seal_requested: false,
@@ -116,10 +118,10 @@ impl<T> AppendQueue<T> {
         }
         let last = state.last_indexes.entry(pending.stream).or_default();
         *last = pending.index.max(*last);
-        let wakes = pending.priority != Priority::WithNext;
+        let wakes = pending.wakes_writer;
         match pending.priority {
-            Priority::Urgent => state.urgent.push(pending),
-            Priority::Normal | Priority::WithNext => state.records.push_back(pending),
+            Priority::Urgent | Priority::High => state.overtaking.push(pending),
+            Priority::Normal => state.records.push_back(pending),
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         // If the thread is awake, it checks the queue again before it sleeps and needs no wake-up.
@@ -138,7 +140,7 @@ impl<T> AppendQueue<T> {
             .map_or(AppendError::Closed, AppendError::Poisoned)
     }
 
-    /// Moves all queued records to `queue`, which has the urgent ones first.
+    /// Moves all queued records to `queue`, which is ordered by priority.
     /// Blocks while there is nothing to do.
     pub(super) fn take(&self, queue: &mut VecDeque<PendingAppend<T>>) -> WakeReason {
         let mut state = self.state.lock();
@@ -151,9 +153,9 @@ impl<T> AppendQueue<T> {
             } else {
                 queue.append(&mut state.records);
             }
-            for urgent in state.urgent.drain(..) {
-                let at = queue.partition_point(|queued| queued.priority == Priority::Urgent);
-                queue.insert(at, urgent);
+            for pending in state.overtaking.drain(..) {
+                let at = queue.partition_point(|queued| queued.priority <= pending.priority);
+                queue.insert(at, pending);
             }
             if !queue.is_empty() {
                 return WakeReason::Records;
@@ -200,7 +202,10 @@ impl<T> AppendQueue<T> {
         }
         let mut state = self.state.lock();
         state.phase = Phase::Poisoned;
-        let lost = (mem::take(&mut state.records), mem::take(&mut state.urgent));
+        let lost = (
+            mem::take(&mut state.records),
+            mem::take(&mut state.overtaking),
+        );
         drop(state);
         // Dropping a tag can run arbitrary code, so the lock must not be held.
         drop(lost);

@@ -145,6 +145,26 @@ fn urgent_records_overtake_queued_ones_and_a_held_sync_is_a_stall() {
 }
 
 #[test]
+fn a_stream_of_high_priority_keeps_its_order_between_urgent_and_normal_records() {
+    let disk = SimulatedDisk::default();
+    let (storage, journal, sink) = start(&disk);
+    append_synced(&journal, &sink, 1, 1);
+    let (high, other) = (journal.with_high_priority(), LogStreamId(STREAM.0 + 1));
+    let payload = || Bytes::from_static(b"logged");
+    let sync = disk.hold_next_sync();
+    journal.append(STREAM, 2, payload(), 2).unwrap();
+    sync.wait();
+    journal.append(STREAM, 3, payload(), 3).unwrap();
+    high.append_with_next(other, 4, payload(), 4).unwrap();
+    high.append_marker(other, 5, 5).unwrap();
+    high.append(other, 6, payload(), 6).unwrap();
+    journal.append_urgent(STREAM, 7, payload(), 7).unwrap();
+    sync.wait();
+    storage.shutdown().unwrap();
+    assert_eq!(sink.tags(), [1, 2, 7, 4, 5, 6, 3]);
+}
+
+#[test]
 fn position_points_to_the_payload() {
     let disk = SimulatedDisk::default();
     let (storage, journal, sink) = start(&disk);
