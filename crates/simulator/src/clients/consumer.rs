@@ -89,8 +89,10 @@ pub(super) async fn consume(
         }
     }
     if !polls && rand::random_bool(0.3) {
+        // It remains a consumer while its node reads no requests.
+        connection.channel().await;
         connection.begin_closing();
-        connection.channel().await.cancel(TAG).await;
+        connection.channel_now().cancel(TAG).await;
     }
     Ok(())
 }
