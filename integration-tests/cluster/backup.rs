@@ -2,9 +2,10 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use integration_tests::programs::built;
@@ -54,6 +55,13 @@ pub(crate) fn take_numbered(channel: &Channel, queue: &str) -> u32 {
     count
 }
 
+fn backup_command(node: &BrokerProcess) -> Command {
+    let port = node.management().expect("It is served.").port().to_string();
+    let mut command = Command::new(built("sluicectl"));
+    command.args(["--host", "127.0.0.1", "--port", &port, "backup"]);
+    command
+}
+
 pub(crate) struct Archive(TempDir);
 
 impl Archive {
@@ -66,9 +74,7 @@ impl Archive {
     }
 
     pub(crate) fn try_save(&self, node: &BrokerProcess, options: &[&str]) -> Output {
-        let port = node.management().expect("It is served.").port().to_string();
-        let mut command = Command::new(built("sluicectl"));
-        command.args(["--host", "127.0.0.1", "--port", &port, "backup"]);
+        let mut command = backup_command(node);
         command.arg(self.path()).args(options);
         let mut run = || command.output().expect("sluicectl can be run.");
         // On a busy machine, a node can end its pause before the others have begun theirs.
@@ -238,6 +244,44 @@ fn a_restored_member_cannot_elect_a_leader_that_lacks_confirmed_messages() {
     });
     assert_eq!(take_numbered(&channel, "quorum"), 100);
     assert_eq!(take_numbered(&cluster.channel(2), "classic"), 10);
+}
+
+#[test]
+fn a_backup_whose_coordinator_has_crashed_does_not_prevent_the_next() {
+    let mut cluster = TestCluster::start();
+    declare(&cluster.channel(1));
+    // The archive must be larger than the buffers between the node and this test.
+    publish(&cluster.channel(1), &QUEUES, 0..300);
+    let mut unread = (0..4)
+        .find_map(|_| begin_backup(cluster.node(1)))
+        .expect("A backup begins.");
+    let archive = Archive::new();
+    expect_failure(
+        &archive.try_save(cluster.node(2), &[]),
+        "another backup is running",
+    );
+
+    cluster.kill(1);
+    unread
+        .kill()
+        .and_then(|()| unread.wait())
+        .expect("sluicectl ends.");
+    cluster.restart(&[1]);
+    expect_soon("whether a backup succeeds", &true, || {
+        archive.try_save(cluster.node(2), &[]).status.success()
+    });
+}
+
+/// Starts a backup, and reads only its first byte. On a busy machine it can fail before that.
+fn begin_backup(node: &BrokerProcess) -> Option<Child> {
+    let spawned = backup_command(node).arg("-").stdout(Stdio::piped()).spawn();
+    let mut child = spawned.expect("sluicectl can be run.");
+    let output = child.stdout.as_mut().expect("It is piped.");
+    if output.read_exact(&mut [0]).is_err() {
+        child.wait().expect("sluicectl ends.");
+        return None;
+    }
+    Some(child)
 }
 
 #[test]

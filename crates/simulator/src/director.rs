@@ -207,8 +207,7 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     let healed_at = now();
     cluster.workload.set_healed();
     if cluster.plan.finale == Finale::RestoreAll {
-        // A node keeps a backup whose coordinator has failed for a minute, and refuses others.
-        wait_up_to(2 * TIMEOUT, cluster, |cluster| {
+        wait_for(cluster, |cluster| {
             let backup = cluster.workload.latest_backup();
             backup.ok_or_else(|| not_live("no backup succeeds".to_owned()))
         })?;

@@ -18,9 +18,9 @@ use tokio::time::Instant;
 
 use crate::base::clock;
 use crate::broker::Broker;
-use crate::engine::backup_source::{BackupReply, BackupStep, BackupStepError};
+use crate::engine::backup_source::{BackupReply, BackupStep, BackupStepError, IDLE_MAX};
 use crate::format::backup_archive::{self, BackupDescription};
-use crate::session::node::Node;
+use crate::session::node::{Node, WeakNode};
 
 /// How long a backup that skips nodes waits for the remaining ones to elect leaders.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(15);
@@ -32,6 +32,8 @@ const INDEXING_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The interval of the keep-alives to the nodes whose files are still to be read.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
+
+const CANCEL_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The time for sending the notice of a failure. The error that follows discards unsent bytes.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
@@ -59,6 +61,12 @@ pub enum BackupError {
         /// The cause, and what to do next.
         why: BackupStepError,
     },
+}
+
+impl BackupError {
+    fn is_unanswered(&self) -> bool {
+        matches!(self, Self::Failed { why, .. } if *why == BackupStepError::NoAnswer)
+    }
 }
 
 /// A backup in progress. Dropping it releases the captured files on all nodes.
@@ -209,16 +217,7 @@ impl Backup {
             .iter()
             .map(|number| run_step(&self.node, *number, self.id, BackupStep::KeepAlive));
         let mut errors = join_all(steps).await.into_iter().filter_map(Result::err);
-        let silent = errors.find(|error| {
-            matches!(
-                error,
-                BackupError::Failed {
-                    why: BackupStepError::NoAnswer,
-                    ..
-                }
-            )
-        });
-        silent.map_or(Ok(()), Err)
+        errors.find(BackupError::is_unanswered).map_or(Ok(()), Err)
     }
 
     /// Pauses all journals. While a node is still indexing, the others resume, because leaders that
@@ -251,14 +250,21 @@ impl Drop for Backup {
             return;
         };
         for number in self.remaining.drain(..) {
-            let (node, id) = (self.node.clone(), self.id);
-            // A node that misses the cancellation releases its files after a timeout.
-            runtime.spawn(async move {
-                run_step(&node, number, id, BackupStep::Cancel)
-                    .await
-                    .is_ok()
-            });
+            runtime.spawn(cancel(self.node.downgrade(), number, self.id));
         }
+    }
+}
+
+/// Repeats the cancellation until the node answers or has timed out. It refuses other backups until then.
+async fn cancel(node: WeakNode, on: u64, id: u64) {
+    let deadline = Instant::now() + IDLE_MAX;
+    while let Some(node) = node.upgrade().filter(|_| Instant::now() < deadline) {
+        let reply = run_step(&node, on, id, BackupStep::Cancel).await;
+        if !reply.is_err_and(|error| error.is_unanswered()) {
+            return;
+        }
+        drop(node);
+        tokio::time::sleep(CANCEL_RETRY_INTERVAL).await;
     }
 }
 
@@ -272,7 +278,12 @@ async fn run_step(
         Some(replication) if on != node.engine.node_id().0 => {
             replication.call_backup_step(NodeId(on), id, step).await
         }
-        _ => node.engine.backup.run(&node.engine, id, step).await,
+        _ => {
+            node.engine
+                .backup
+                .run(&node.engine, NodeId(on), id, step)
+                .await
+        }
     };
     reply.map_err(|why| {
         let node = match on {

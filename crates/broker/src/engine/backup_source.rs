@@ -11,6 +11,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use cluster::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use storage::{BackupFile, StorageError};
@@ -25,7 +26,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(2_500);
 /// How often a paused node checks that the other nodes still respond.
 const PEER_POLL: Duration = Duration::from_millis(50);
 /// The longest time between two steps while the files are read.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The reply to `Pause` while confirmed messages are only in a file that a backup does not include.
 const HAS_DEAD_LETTER_FILE: &str = "it is still moving the messages of a deleted queue to the default \
     dead-letter queue; try again shortly, and read its log if this lasts";
@@ -59,6 +60,9 @@ pub enum BackupStepError {
     /// been indexed. This text is part of the link protocol.
     #[error("it is still indexing its queues after a start; try again shortly")]
     StillIndexing,
+    /// The node takes part in one backup at a time. This text is part of the link protocol.
+    #[error("another backup is running; wait until it ends")]
+    AlreadyRunning,
     /// The node sent no reply.
     #[error("it did not answer; check that it runs, and try again")]
     NoAnswer,
@@ -70,26 +74,32 @@ pub enum BackupStepError {
 impl BackupStepError {
     /// Decodes the error in another node's reply.
     pub(crate) fn from_peer(text: String) -> Self {
-        if text == Self::StillIndexing.to_string() {
-            Self::StillIndexing
-        } else {
-            Self::Other(text)
-        }
+        let mut kinds = [Self::StillIndexing, Self::AlreadyRunning].into_iter();
+        kinds
+            .find(|kind| kind.to_string() == text)
+            .unwrap_or(Self::Other(text))
     }
 }
 
 type ReplyTo = oneshot::Sender<Result<BackupReply, BackupStepError>>;
 type BackupRequest = (BackupStep, ReplyTo);
 
-/// The id and request channel of the backup that this node is taking part in, if any.
+/// The backup that this node is taking part in, if any.
 #[derive(Default)]
-pub(crate) struct BackupSource(Mutex<Option<(u64, mpsc::Sender<BackupRequest>)>>);
+pub(crate) struct BackupSource(Mutex<Option<RunningBackup>>);
+
+struct RunningBackup {
+    id: u64,
+    coordinator: NodeId,
+    requests: mpsc::Sender<BackupRequest>,
+}
 
 impl BackupSource {
     /// Runs one step of the backup with this id.
     pub(crate) async fn run(
         &self,
         engine: &Arc<Engine>,
+        coordinator: NodeId,
         id: u64,
         step: BackupStep,
     ) -> Result<BackupReply, BackupStepError> {
@@ -97,11 +107,10 @@ impl BackupSource {
                                  run the backup again";
         let (reply_to, reply) = oneshot::channel();
         if step == BackupStep::Pause {
-            self.begin(engine, id, reply_to)
-                .map_err(BackupStepError::Other)?;
-        } else if let Some((_, requests)) = self.0.lock().as_ref().filter(|own| own.0 == id) {
+            self.begin(engine, coordinator, id, reply_to)?;
+        } else if let Some(running) = self.0.lock().as_ref().filter(|own| own.id == id) {
             // If the thread has ended, `reply_to` is dropped and the await below fails.
-            let _ = requests.send((step, reply_to));
+            let _ = running.requests.send((step, reply_to));
         } else {
             return Err(BackupStepError::Other(ABANDONED.to_owned()));
         }
@@ -110,10 +119,28 @@ impl BackupSource {
             .unwrap_or_else(|_| Err(BackupStepError::Other(ABANDONED.to_owned())))
     }
 
-    fn begin(&self, engine: &Arc<Engine>, id: u64, paused: ReplyTo) -> Result<(), String> {
+    /// Cancels the running backup if that node coordinates it.
+    pub(crate) fn cancel_of(&self, coordinator: NodeId) {
+        if let Some(running) = &*self.0.lock()
+            && running.coordinator == coordinator
+        {
+            // The thread may have ended already.
+            let _ = running
+                .requests
+                .send((BackupStep::Cancel, oneshot::channel().0));
+        }
+    }
+
+    fn begin(
+        &self,
+        engine: &Arc<Engine>,
+        coordinator: NodeId,
+        id: u64,
+        paused: ReplyTo,
+    ) -> Result<(), BackupStepError> {
         let mut current = self.0.lock();
         if current.is_some() {
-            return Err("another backup is running; wait until it ends".to_owned());
+            return Err(BackupStepError::AlreadyRunning);
         }
         let (sender, requests) = mpsc::channel();
         let engine = Arc::clone(engine);
@@ -126,8 +153,13 @@ impl BackupSource {
                 let _ = reply_to.send(reply);
             }
         });
-        spawned.map_err(|error| format!("cannot start a thread: {error}"))?;
-        *current = Some((id, sender));
+        spawned
+            .map_err(|error| BackupStepError::Other(format!("cannot start a thread: {error}")))?;
+        *current = Some(RunningBackup {
+            id,
+            coordinator,
+            requests: sender,
+        });
         Ok(())
     }
 }

@@ -33,7 +33,11 @@ impl Replication {
             return;
         };
         tokio::spawn(async move {
-            let reply = this.engine.backup.run(&this.engine, id, step).await;
+            let reply = this
+                .engine
+                .backup
+                .run(&this.engine, coordinator, id, step)
+                .await;
             let response = CallResponse::Backup(reply.map_err(|error| error.to_string()));
             this.send_to(coordinator, &Wire::Response { number, response });
         });
