@@ -91,7 +91,8 @@ fn a_blocked_worker_on_a_follower_uses_up_no_delivery_limit() {
     for node in others(leader) {
         let worker = cluster.channel(node);
         worker.get_soon("work");
-        worker.put("full", "result");
+        // A node that has not heard of the queue's size yet accepts two messages.
+        (0..3).for_each(|_| worker.put("full", "result"));
         assert_eq!(worker.expect_close().code, 406);
         control.expect_ready("work", 2);
     }
