@@ -281,6 +281,42 @@ fn serving_a_late_group_does_not_flag_the_backlog_after_a_failover() {
     assert_eq!(last[0]["acquired_count"], 0, "{last}");
 }
 
+/// Discards from `q` by key. A new leader answers 503 until it knows what consumers hold.
+fn expect_one_discarded(cluster: &TestCluster, node: u64, key: &str) {
+    let (http, request) = (
+        cluster.http(node),
+        json!({"filter": {"deduplication_key": key}}),
+    );
+    expect_soon("whether the leader takes the discard", &true, || {
+        let answer = http.send("POST", "/api/queues/%2F/q/discard", Some(&request));
+        if answer.status == 503 {
+            return false;
+        }
+        let report = answer.expect_status(200).json();
+        assert_eq!(
+            (&report["examined"], &report["discarded"]),
+            (&json!(1), &json!(1))
+        );
+        true
+    });
+}
+
+#[test]
+fn a_discard_by_key_finds_a_message_that_was_confirmed_during_a_failover() {
+    let cluster = TestCluster::start();
+    cluster
+        .channel(1)
+        .declare(&QueueSpec::quorum("q").argument("x-message-deduplication", true));
+    cluster.expect_voters(["q".to_owned()].into_iter());
+    let leader = cluster.leader("q", 1);
+    let [near, _] = others(leader);
+    let channel = confirming(cluster.channel(near));
+    // The next leader's resync waits a second for the paused node.
+    cluster.node(leader).pause();
+    send(&channel, &scheduled("q", "cancelled", now_ms() + HOUR_MS));
+    expect_one_discarded(&cluster, near, "cancelled");
+}
+
 #[test]
 fn a_discard_through_a_follower_is_durable_when_it_replies() {
     let mut cluster = TestCluster::start();
@@ -296,14 +332,7 @@ fn a_discard_through_a_follower_is_durable_when_it_replies() {
     }
     let leader = cluster.leader("q", 1);
     let [near, _] = others(leader);
-    let report = cluster.http(near).post(
-        "/api/queues/%2F/q/discard",
-        &json!({"filter": {"deduplication_key": "cancelled"}}),
-    );
-    assert_eq!(
-        (&report["examined"], &report["discarded"]),
-        (&json!(1), &json!(1))
-    );
+    expect_one_discarded(&cluster, near, "cancelled");
     cluster.kill(leader);
 
     let channel = confirming(cluster.channel(near));

@@ -75,6 +75,19 @@ fn take(queue: &mut QueueMachine<u64>, how: Settlement) -> Option<u64> {
 }
 
 #[test]
+fn a_message_is_found_by_its_key_before_that_is_decided() {
+    let mut queue = QueueMachine::new(QueueKind::Quorum, &settings(), NOW);
+    assert!(publish(&mut queue, entry(1), keyed(7)));
+    queue.set_suspended(true);
+    assert!(publish(&mut queue, entry(2), keyed(8)));
+    assert!(publish(&mut queue, entry(3), keyed(7)));
+    let found = |from, count| queue.messages_with_key(KeyHash([7, 0]), EntryId(from), count);
+    assert_eq!(found(0, 9), [EntryId(1), EntryId(3)]);
+    assert_eq!(found(0, 1), [EntryId(1)]);
+    assert_eq!(found(2, 9), [EntryId(3)]);
+}
+
+#[test]
 fn a_persistent_message_is_no_duplicate_of_a_transient_one() {
     let mut queue = QueueMachine::new(QueueKind::Classic, &settings(), NOW);
     let entered = [(1, false), (2, false), (3, true), (4, true)].map(|(id, persistent)| {

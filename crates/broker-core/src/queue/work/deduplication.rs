@@ -57,14 +57,23 @@ impl<C: ContentHandle> QueueMachine<C> {
         held.or_else(|| keys.undecided.get(&id).map(|arrival| arrival.key))
     }
 
-    /// Returns up to `count` live messages with this deduplication key, from the id `from` on.
+    /// Returns up to `count` live messages with this deduplication key, decided or not, from the id `from` on.
     pub fn messages_with_key(&self, key: KeyHash, from: EntryId, count: usize) -> Vec<EntryId> {
-        let places = self
-            .keys()
-            .into_iter()
-            .flat_map(|keys| keys.holders_of(key));
-        let ids = places.filter_map(|place| self.table.id_at(place));
-        ids.filter(|id| *id >= from).take(count).collect()
+        let Some(keys) = self.keys() else {
+            return Vec::new();
+        };
+        let holders = keys
+            .holders_of(key)
+            .filter_map(|place| self.table.id_at(place));
+        let mut ids = Vec::from_iter(holders.filter(|id| *id >= from).take(count));
+        let undecided = keys
+            .undecided
+            .range(from..)
+            .filter(|(id, arrival)| arrival.key == key && self.table.look_up(**id).is_some());
+        ids.extend(undecided.map(|(id, _)| *id).take(count));
+        ids.sort_unstable();
+        ids.truncate(count);
+        ids
     }
 
     /// Returns whether a message must be dropped. `place` is its position if it is in the table.
