@@ -120,7 +120,7 @@ impl BackupSource {
     }
 
     /// Cancels the running backup if that node coordinates it.
-    pub(crate) fn cancel_of(&self, coordinator: NodeId) {
+    pub(crate) fn cancel_if_coordinated_by(&self, coordinator: NodeId) {
         if let Some(running) = &*self.0.lock()
             && running.coordinator == coordinator
         {

@@ -87,7 +87,7 @@ impl Service for Replication {
         self.proxy.on_session_ended(self, node, has_restarted);
         // With a node of release 0.3.0, a session also ends at a broken link, which a backup can outlast.
         if self.has_epochs() {
-            self.engine.backup.cancel_of(node);
+            self.engine.backup.cancel_if_coordinated_by(node);
         }
     }
 }
