@@ -1,6 +1,9 @@
 //! Features that involve several clients also work when those are connected to different nodes.
 
-use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, Value, expect_soon};
+use integration_tests::request::channel_flow;
+use integration_tests::{
+    Channel, ConsumerSpec, Properties, Publication, QueueSpec, Value, expect_soon,
+};
 use serde_json::json;
 
 use crate::local_cluster::{NODES, TestCluster, name_of};
@@ -134,4 +137,36 @@ fn an_alarm_on_one_node_blocks_the_publishers_of_all_nodes() {
     raise(false);
     assert_eq!(publisher.outcomes(), [(1, true)]);
     expect_soon("the check of another node", &200, check);
+}
+
+/// Returns a cluster and a channel that consumes `q` on its node. Other nodes reach that node slowly.
+fn queue_behind_a_slow_link() -> (TestCluster, Channel) {
+    let (cluster, proxies) = TestCluster::behind_proxies();
+    let local = cluster.channel(1);
+    local.declare(&QueueSpec::durable("q"));
+    local.consume(&ConsumerSpec::of("q"));
+    proxies[0].set_delay_ms(50);
+    (cluster, local)
+}
+
+#[test]
+fn a_remote_consumer_has_its_priority_as_soon_as_it_gets_consume_ok() {
+    let (cluster, local) = queue_behind_a_slow_link();
+    let remote = cluster.channel(2);
+    remote.consume(&ConsumerSpec::of("q").argument("x-priority", 5));
+    local.put("q", "first");
+    assert_eq!(remote.expect_texts(1), ["first"]);
+}
+
+#[test]
+fn a_remote_consumer_is_paused_and_resumed_as_soon_as_it_gets_flow_ok() {
+    let (cluster, local) = queue_behind_a_slow_link();
+    let remote = cluster.channel(2);
+    remote.consume(&ConsumerSpec::of("q").argument("x-priority", 5));
+    remote.call(&channel_flow(false));
+    local.put("q", "paused");
+    assert_eq!(local.expect_texts(1), ["paused"]);
+    remote.call(&channel_flow(true));
+    local.put("q", "resumed");
+    assert_eq!(remote.expect_texts(1), ["resumed"]);
 }

@@ -27,6 +27,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use amqp::protocol::AMQPClass;
 use amqp::{BasicGetOk, FrameEncoder, HEARTBEAT_FRAME, encode_method};
 use broker::{InlineFlush, MessageView, OUTBOX_HIGH_WATER, Outbox, OutboxStats, Outgoing};
+use broker_core::ConsumerTag;
 use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::net::tcp::OwnedWriteHalf;
@@ -59,6 +60,28 @@ const BULKY_BYTES: usize = 4 << 10;
 /// The most slices in one direct write.
 const SLICES_MAX: usize = 16;
 
+/// See [`FrameOutbox::defer_reply`].
+#[derive(Debug)]
+struct DeferredReply {
+    channel: u16,
+    consumer: Option<ConsumerTag>,
+    method: AMQPClass,
+}
+
+impl DeferredReply {
+    #[cold]
+    fn must_precede(&self, channel: u16, out: &[Outgoing<'_>]) -> bool {
+        let is_for_consumer = |outgoing: &Outgoing<'_>| match outgoing {
+            Outgoing::Deliver { consumer_tag, .. } | Outgoing::CancelConsumer { consumer_tag } => {
+                let consumer = self.consumer.as_ref();
+                consumer.is_none_or(|tag| tag.as_str() == *consumer_tag)
+            }
+            _ => false,
+        };
+        channel == self.channel && out.iter().any(is_for_consumer)
+    }
+}
+
 /// The state behind the outbox's lock.
 #[derive(Debug, Default)]
 struct OutboxState {
@@ -85,6 +108,8 @@ struct OutboxState {
     overfull: bool,
     /// Whether the reader task is delaying its next read until something is appended.
     is_reader_waiting: bool,
+    /// There is at most one, because the reader task handles one method at a time.
+    deferred_reply: Option<Box<DeferredReply>>,
 }
 
 impl OutboxState {
@@ -100,6 +125,15 @@ impl OutboxState {
         let before = self.buffer.remaining();
         write(&mut self.buffer);
         self.buffered_replies += self.buffer.remaining() - before;
+    }
+
+    #[cold]
+    fn append_deferred_reply(&mut self) {
+        if let Some(reply) = self.deferred_reply.take().filter(|_| !self.sealed) {
+            self.append_replies(|buffer| {
+                encode_method(buffer.inline(), reply.channel, &reply.method)
+            });
+        }
     }
 }
 
@@ -211,6 +245,30 @@ impl FrameOutbox {
         self.append(|state| {
             state.append_replies(|buffer| encode_method(buffer.inline(), channel, method))
         });
+    }
+
+    /// Keeps the reply to a method that starts deliveries to one consumer, or with `None` to all of the
+    /// channel's. It is appended before the first of them, or by [`Self::send_deferred_reply`].
+    ///
+    /// The reply must precede those deliveries. But if it were sent before the queue had resumed the
+    /// consumer, a message that is published in response could pass that consumer over.
+    pub(crate) fn defer_reply(
+        &self,
+        channel: u16,
+        consumer: Option<ConsumerTag>,
+        method: AMQPClass,
+    ) {
+        let reply = Box::new(DeferredReply {
+            channel,
+            consumer,
+            method,
+        });
+        self.state.lock().deferred_reply = Some(reply);
+    }
+
+    /// Appends the deferred reply, unless a delivery has done so.
+    pub(crate) fn send_deferred_reply(&self) {
+        self.append(OutboxState::append_deferred_reply);
     }
 
     /// Appends `connection.close` or `close-ok`, and drops all later pushes from the broker.
@@ -473,6 +531,11 @@ impl Outbox for FrameOutbox {
 
     fn push(&self, channel: u16, out: &[Outgoing<'_>]) -> usize {
         self.append(|state| {
+            if let Some(reply) = &state.deferred_reply
+                && reply.must_precede(channel, out)
+            {
+                state.append_deferred_reply();
+            }
             let encode = |buffer: &mut _| outgoing::encode_all(&self.encoder, buffer, channel, out);
             match out.first() {
                 _ if state.sealed => {}

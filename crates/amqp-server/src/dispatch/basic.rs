@@ -77,9 +77,14 @@ async fn consume(on: &mut MethodContext<'_>, call: basic::Consume, table: Table)
             arguments: table,
         })
         .await?;
-    // `consume-ok` must precede the first delivery.
-    on.reply_unless(call.nowait, || reply::consume_ok(tag.as_str()));
+    if !call.nowait {
+        let consume_ok = reply::consume_ok(tag.as_str());
+        on.outbox
+            .defer_reply(on.number, Some(tag.clone()), consume_ok);
+    }
     on.open.channel.start_consumer(&tag);
+    on.open.channel.await_consumer_start(&tag).await;
+    on.outbox.send_deferred_reply();
     Ok(())
 }
 

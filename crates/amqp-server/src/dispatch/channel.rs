@@ -25,7 +25,7 @@ impl FrameHandler {
             Channel::Open(_) => self.open_channel(number),
             Channel::Close(_) => self.handle_channel_close(number).await,
             Channel::CloseOk(_) => self.handle_channel_close_ok(number),
-            Channel::Flow(flow) => self.handle_flow(number, flow.active),
+            Channel::Flow(flow) => self.handle_flow(number, flow.active).await,
             Channel::FlowOk(flow_ok) => self.handle_flow_ok(number, flow_ok.active),
             Channel::OpenOk(_) => match self.channels.get_open(number) {
                 Some(_) => Err(ProtocolError::UnimplementedMethod.into()),
@@ -91,7 +91,7 @@ impl FrameHandler {
     }
 
     /// Handles `channel.flow`, with which the client pauses or resumes its deliveries.
-    fn handle_flow(&mut self, number: u16, active: bool) -> MethodResult {
+    async fn handle_flow(&mut self, number: u16, active: bool) -> MethodResult {
         let Some(open) = self.channels.get_open(number) else {
             return Err(ProtocolError::ChannelNotOpen.into());
         };
@@ -104,10 +104,14 @@ impl FrameHandler {
         // The order ensures that the client sees no delivery between `flow-ok(false)` and
         // `flow-ok(true)`.
         if active {
-            self.outbox.reply(number, &reply::flow_ok(active));
+            self.outbox
+                .defer_reply(number, None, reply::flow_ok(active));
             open.channel.flow(active);
+            open.channel.await_flow().await;
+            self.outbox.send_deferred_reply();
         } else {
             open.channel.flow(active);
+            open.channel.await_flow().await;
             self.outbox.reply(number, &reply::flow_ok(active));
         }
         Ok(())

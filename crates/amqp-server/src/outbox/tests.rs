@@ -224,3 +224,45 @@ fn frame_run_encodes_the_same_bytes_as_single_deliveries() {
     }
     assert!(written(&together) == written(&separate));
 }
+
+/// Drains the outbox and returns the method ids of its method frames.
+fn written_method_ids(outbox: &FrameOutbox) -> Vec<u8> {
+    let bytes = written(outbox);
+    let methods = frames(&bytes)
+        .into_iter()
+        .filter(|frame| frame.kind == FrameKind::Method);
+    methods.map(|frame| frame.payload[3]).collect()
+}
+
+#[test]
+fn a_deferred_reply_is_sent_once_and_precedes_only_its_consumers_frames() {
+    const CONSUME_OK: u8 = 21;
+    const CANCEL: u8 = 30;
+    const DELIVER: u8 = 60;
+    let body = Bytes::from_static(b"body");
+    let delivery = deliver(1, &body, &body);
+    let cancel = Outgoing::CancelConsumer {
+        consumer_tag: "tag",
+    };
+    for (channel, consumer, pushed, expected) in [
+        (1, Some("tag"), delivery, [CONSUME_OK, DELIVER]),
+        (1, Some("tag"), cancel, [CONSUME_OK, CANCEL]),
+        (1, None, delivery, [CONSUME_OK, DELIVER]),
+        (1, Some("other"), delivery, [DELIVER, CONSUME_OK]),
+        (2, Some("tag"), delivery, [DELIVER, CONSUME_OK]),
+    ] {
+        let outbox = outbox();
+        outbox.defer_reply(
+            channel,
+            consumer.map(ConsumerTag::new),
+            reply::consume_ok("tag"),
+        );
+        outbox.push(1, &[pushed]);
+        outbox.send_deferred_reply();
+        assert_eq!(
+            written_method_ids(&outbox),
+            expected,
+            "{channel} {consumer:?}"
+        );
+    }
+}

@@ -266,6 +266,13 @@ impl Channel {
         }
     }
 
+    /// Waits until other nodes that lead the consumers' queues have applied [`Channel::flow`], and their
+    /// earlier deliveries have arrived. A node that does not answer is skipped.
+    pub async fn await_flow(&mut self) {
+        let queues = Vec::from_iter(self.consumers.values().map(|(queue, ..)| queue.clone()));
+        self.node.await_leaders(&queues).await;
+    }
+
     /// Waits until the channel's settlements are logged. A client that closes a channel cleanly
     /// assumes that its acks have taken effect, so the next leader must know of them even if this
     /// node dies a moment later.

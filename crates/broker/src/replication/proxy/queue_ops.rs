@@ -26,7 +26,7 @@ use crate::replication::Replication;
 use crate::replication::protocol::{Call, CallResponse, KEYS_PER_CALL_MAX, Wire};
 use crate::replication::rpc::{CallError, Leader, no_leader_refusal};
 
-/// How long the end of a consumer waits for its queue's leader.
+/// How long the start, a pause or the end of a consumer waits for its queue's leader.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 /// The numbers of ready messages and of consumers.

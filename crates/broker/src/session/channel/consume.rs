@@ -311,6 +311,13 @@ impl Channel {
         }
     }
 
+    /// Waits until the queue's leader has applied [`Channel::start_consumer`], unless it does not answer.
+    pub async fn await_consumer_start(&mut self, tag: &ConsumerTag) {
+        if let Some((queue, ..)) = self.consumers.get(tag) {
+            self.node.await_leaders(std::slice::from_ref(queue)).await;
+        }
+    }
+
     /// Handles `basic.cancel`. The consumer's unacked deliveries stay with the channel. An unknown
     /// tag is not an error.
     pub async fn cancel(&mut self, tag: &str) {
