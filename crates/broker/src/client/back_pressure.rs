@@ -9,7 +9,7 @@ use crate::base::clock;
 
 /// How long a client has to react to a refused publish, by requeuing or by closing.
 const REACTION_TIME: Millis = Millis(2_000);
-/// A connection whose publishes get no outcome during this many checks waits for a disk or a leader.
+/// A connection with a publish that stays in flight for this many checks waits for a disk or a leader.
 const STALLED_CHECKS: u32 = 4;
 
 #[derive(Default)]
@@ -20,7 +20,11 @@ pub(crate) struct BackPressure {
     refused_at: AtomicU64,
     /// Whether no requeue of the connection counts any more.
     is_exempt: AtomicBool,
-    /// The checks that have found publishes in flight since the last outcome.
+    /// The number of outcomes so far. A publish to several queues can have several.
+    outcomes: AtomicU64,
+    /// The value of `outcomes` at which all that an earlier check found in flight has completed.
+    awaited_outcomes: AtomicU64,
+    /// The checks since that one.
     waiting_checks: AtomicU32,
     /// The number of [`WriteWait`]s that exist.
     write_waits: AtomicU32,
@@ -62,8 +66,8 @@ impl BackPressure {
         self.is_exempt.load(Ordering::Relaxed)
     }
 
-    pub(super) fn record_outcome(&self) {
-        self.waiting_checks.store(0, Ordering::Relaxed);
+    pub(super) fn record_outcomes(&self, count: u64) {
+        self.outcomes.fetch_add(count, Ordering::Relaxed);
     }
 
     pub(crate) fn begin_write_wait(&self) -> WriteWait<'_> {
@@ -73,10 +77,16 @@ impl BackPressure {
     }
 
     /// Counts a periodic check, and returns whether the publishes in flight or a [`WriteWait`] are stalled.
-    pub(crate) fn check_stalled(&self, has_in_flight: bool) -> bool {
+    pub(crate) fn check_stalled(&self, in_flight: u64) -> bool {
+        let outcomes = self.outcomes.load(Ordering::Relaxed);
+        if in_flight == 0 || outcomes >= self.awaited_outcomes.load(Ordering::Relaxed) {
+            self.awaited_outcomes
+                .store(outcomes + in_flight, Ordering::Relaxed);
+            self.waiting_checks.store(0, Ordering::Relaxed);
+        }
         let count =
             |checks: &AtomicU32| checks.fetch_add(1, Ordering::Relaxed) >= STALLED_CHECKS - 1;
-        let is_publish_stalled = has_in_flight && count(&self.waiting_checks);
+        let is_publish_stalled = in_flight > 0 && count(&self.waiting_checks);
         let is_wait_stalled =
             self.write_waits.load(Ordering::Relaxed) > 0 && count(&self.write_wait_checks);
         is_publish_stalled || is_wait_stalled
@@ -99,12 +109,33 @@ mod tests {
         let pressure = BackPressure::default();
         let commit = pressure.begin_write_wait();
         for _ in 1..STALLED_CHECKS {
-            assert!(!pressure.check_stalled(true));
+            assert!(!pressure.check_stalled(1));
         }
-        pressure.record_outcome();
-        assert!(pressure.check_stalled(false));
+        pressure.record_outcomes(1);
+        assert!(pressure.check_stalled(0));
         drop(commit);
-        assert!(!pressure.check_stalled(false));
+        assert!(!pressure.check_stalled(0));
+    }
+
+    #[test]
+    fn a_publish_is_stalled_even_if_one_of_its_queues_answers_meanwhile() {
+        let pressure = BackPressure::default();
+        for _ in 1..STALLED_CHECKS {
+            assert!(!pressure.check_stalled(2));
+        }
+        pressure.record_outcomes(1);
+        assert!(pressure.check_stalled(1));
+        pressure.record_outcomes(1);
+        assert!(!pressure.check_stalled(2), "these are of the next publish");
+    }
+
+    #[test]
+    fn a_steady_publisher_is_not_stalled() {
+        let pressure = BackPressure::default();
+        for _ in 0..4 * STALLED_CHECKS {
+            assert!(!pressure.check_stalled(100));
+            pressure.record_outcomes(50);
+        }
     }
 
     #[test]
@@ -112,7 +143,7 @@ mod tests {
         let pressure = BackPressure::default();
         for _ in 0..2 * STALLED_CHECKS {
             let _wait = pressure.begin_write_wait();
-            assert!(!pressure.check_stalled(false));
+            assert!(!pressure.check_stalled(0));
         }
     }
 }

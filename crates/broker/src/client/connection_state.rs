@@ -285,10 +285,16 @@ impl ConnectionState {
     }
 
     pub(crate) fn complete(&self, messages: u64) {
-        self.back_pressure.record_outcome();
+        self.back_pressure.record_outcomes(messages);
         if self.in_flight.fetch_sub(messages, Ordering::AcqRel) == messages {
             self.all_completed.notify_waiters();
         }
+    }
+
+    /// See [`BackPressure::check_stalled`].
+    pub(crate) fn check_stalled(&self) -> bool {
+        self.back_pressure
+            .check_stalled(self.in_flight.load(Ordering::Acquire))
     }
 
     pub(crate) fn has_in_flight(&self) -> bool {

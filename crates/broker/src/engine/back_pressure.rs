@@ -45,9 +45,7 @@ impl Engine {
     pub(crate) fn mark_blocked_consumers(&self) {
         let connections = self.context.connections.iter();
         let blocked = connections.filter(|own| {
-            own.back_pressure.check_stalled(own.has_in_flight())
-                || own.is_under_back_pressure()
-                || own.claims_to_be_link
+            own.check_stalled() || own.is_under_back_pressure() || own.claims_to_be_link
         });
         for connection in Vec::from_iter(blocked.map(|own| own.value().clone())) {
             let channels = connection.channels.lock().clone();
