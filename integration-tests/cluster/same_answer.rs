@@ -355,3 +355,25 @@ fn every_node_plans_with_the_current_counts_and_a_dead_leader_is_not_empty() {
     cluster.kill(1);
     assert!(plan().contains("cannot be counted"));
 }
+
+/// Another replica can lack confirmed messages, so only the leader can know that none matches.
+#[test]
+fn a_discard_from_a_delayed_exchange_without_a_leader_is_unavailable() {
+    for last_leader in [1, 2] {
+        let mut cluster = TestCluster::of_nodes(NODES, &["quorum.groups=1"]);
+        let http = cluster.http(1);
+        let arguments = json!({"x-delayed-type": "direct"});
+        let delayed = json!({"type": "x-delayed-message", "durable": true, "arguments": arguments});
+        http.put("/api/exchanges/%2F/later", &delayed);
+        // The queue shares the only replica group with the exchange.
+        cluster.channel(1).declare(&QueueSpec::quorum("q"));
+        cluster.expect_voters(["q".to_owned()].into_iter());
+        cluster.move_leader("q", last_leader, 1);
+        cluster.kill(2);
+        cluster.kill(3);
+        let path = "/api/exchanges/%2F/later/delayed/discard";
+        expect_soon("the status of the discard", &503, || {
+            http.send("POST", path, Some(&json!({"limit": 1}))).status
+        });
+    }
+}

@@ -52,15 +52,20 @@ async fn list(
     } else if api.broker().leads_queue(store) {
         Vec::new()
     } else {
-        return Err(ApiError::Unavailable(
-            "the exchange's messages currently have no leader; try again later".into(),
-        ));
+        return Err(no_leader());
     };
     let mut messages = run_blocking(move || read(&api, store, &options, &memory)).await?;
     for [page] in pages {
         messages.extend(page);
     }
     Ok(Json(messages))
+}
+
+/// The error of a node that neither leads a durable store nor can forward to its leader.
+pub(super) fn no_leader() -> ApiError {
+    ApiError::Unavailable(
+        "the exchange's messages currently have no leader; try again later".into(),
+    )
 }
 
 /// Returns the exchange's store and whether it is durable, if the caller has read permission.

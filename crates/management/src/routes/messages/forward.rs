@@ -12,7 +12,7 @@ use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
 
-use super::delayed::readable_store;
+use super::delayed::{self, readable_store};
 use super::discard::{self, DiscardSource};
 use super::{browse, check_session_access, death_summary, groups, move_messages, peek};
 use crate::cluster::peers::delegation::{self, Delegation};
@@ -83,8 +83,11 @@ pub(crate) async fn run_for_peer(
 async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> Result<Response> {
     let work = operation.work.clone();
     if let QueueOperationKind::DiscardDelayed(request) = work {
-        let (id, _) =
+        let (id, is_durable) =
             readable_store(&api, &operation.caller, &operation.vhost, &operation.queue).await?;
+        if is_durable && !api.broker().leads_queue(id) {
+            return Err(delayed::no_leader());
+        }
         let source = DiscardSource {
             id,
             event: "exchange.messages.discarded",
