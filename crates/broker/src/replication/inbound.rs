@@ -14,6 +14,7 @@ use super::proxy::held_batches::ReceivedBatch;
 use super::rpc::{Leader, Lifetime};
 use crate::base::clock;
 use crate::client::outbox;
+use crate::format::ids::group_of;
 use crate::queue::Queue;
 use crate::replication::failover::resync::{apply_replayed_requeues, apply_replayed_settlements};
 use crate::replication::proxy::queue_ops::{close_timed_out_channel, on_deliveries_withdrawn};
@@ -229,10 +230,13 @@ impl Replication {
             } => self
                 .failover
                 .on_delivery_ages(self, queue, channel_id, ages_ms),
-            Wire::ReattachGroup { stream } => self
-                .proxy
-                .attachments()
-                .invalidate_group(storage::LogStreamId(stream), from),
+            Wire::ReattachGroup { stream } => {
+                let stream = storage::LogStreamId(stream);
+                self.proxy.attachments().invalidate_group(stream, from);
+                if let Some(group) = group_of(stream) {
+                    self.failover.on_step_down(group, from);
+                }
+            }
             Wire::Publish {
                 number,
                 batch: payload,

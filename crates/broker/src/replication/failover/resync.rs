@@ -218,6 +218,12 @@ impl Failover {
         self.pending_resyncs.0.lock().insert(group, (leader, false));
     }
 
+    /// Schedules the response to a node that has just shown that it leads the group.
+    pub(super) fn on_active_leader(&self, group: GroupId, leader: NodeId) {
+        self.settlement_buffer.set_active_leader(group, leader);
+        self.schedule_resync_response(group, leader);
+    }
+
     /// Returns how often this node has stepped down as the leader of the group.
     pub(super) fn step_downs(&self, replication: &Replication, group: GroupId) -> u64 {
         replication.group(group).map_or(0, |group| {
@@ -244,7 +250,7 @@ impl Failover {
             self.request_resync(replication, group, resync, node);
         }
         // The caller holds locks, so this node's own response is left to the next tick.
-        self.schedule_resync_response(group, me);
+        self.on_active_leader(group, me);
     }
 
     fn request_resync(
@@ -314,7 +320,7 @@ impl Failover {
     ) {
         // A response for a group that does not exist would stay pending forever.
         if (1..=replication.engine.group_count).contains(&group.0) {
-            self.schedule_resync_response(group, leader);
+            self.on_active_leader(group, leader);
         }
         if let Some(this) = replication.weak_self.upgrade() {
             this.proxy.tick_attachments(&this);

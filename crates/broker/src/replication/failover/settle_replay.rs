@@ -14,6 +14,10 @@
 //! empty command behind the settlements that it has received. It confirms the barrier when that
 //! command is committed, unless it has stepped down in between. One barrier covers all settlements
 //! of up to a second, because it usually costs a log entry.
+//!
+//! A node ignores settlements while it does not lead, and can then lead again in the same term. So a
+//! barrier counts only if its settlements were sent after the leader had shown that it leads. Its resync
+//! request does that. If the request was lost, the leader's first confirmation takes its place.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -81,6 +85,8 @@ struct GroupSettlements {
     first_seq: u64,
     entry_count: usize,
     barrier: Option<PendingBarrier>,
+    /// The node that has shown that it leads, and has not reported a step-down since.
+    active_leader: Option<NodeId>,
     /// See [`BARRIER_EVERY`].
     next_barrier_at: Option<Instant>,
     /// Whether the next settlement makes a barrier due. See [`BARRIER_EARLY_MAX`].
@@ -100,6 +106,7 @@ struct BufferedRun {
 
 struct PendingBarrier {
     id: u64,
+    leader: NodeId,
     /// The sequence number of the first run that the barrier does not cover.
     up_to: u64,
     requested_at: Instant,
@@ -217,6 +224,7 @@ impl SettlementBuffer {
     pub(super) fn on_link_change(&self, node: NodeId) {
         self.link_changes.fetch_add(1, Ordering::AcqRel);
         for mut own in self.groups.iter_mut() {
+            own.active_leader.take_if(|leader| *leader == node);
             if own.runs.iter().any(|run| run.sent_to == Some(node)) {
                 own.mark_unsent();
             }
@@ -261,6 +269,7 @@ impl SettlementBuffer {
             let barrier_id = self.barrier_ids.next_id();
             own.barrier = Some(PendingBarrier {
                 id: barrier_id,
+                leader,
                 up_to: own.first_seq + sent_count as u64,
                 requested_at: now,
             });
@@ -287,15 +296,34 @@ impl SettlementBuffer {
         LastSettlements(last.collect())
     }
 
-    /// Drops the runs that a committed barrier covers.
-    pub(super) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
-        let Some(mut own) = self.groups.get_mut(&group) else {
-            return;
-        };
-        if let Some(requested) = own.barrier.take_if(|requested| requested.id == barrier_id) {
-            while own.first_seq < requested.up_to && !own.runs.is_empty() {
-                own.drop_first();
-            }
+    /// Drops the runs that a committed barrier covers. If its leader may have ignored them, keeps them
+    /// and returns that node, which needs a resync response.
+    fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) -> Option<NodeId> {
+        let mut own = self.groups.get_mut(&group)?;
+        let requested = own
+            .barrier
+            .take_if(|requested| requested.id == barrier_id)?;
+        if own.active_leader != Some(requested.leader) {
+            return Some(requested.leader);
+        }
+        while own.first_seq < requested.up_to && !own.runs.is_empty() {
+            own.drop_first();
+        }
+        None
+    }
+
+    /// Records that a node accepts the group's settlements from now on, and marks all runs as unsent.
+    pub(super) fn set_active_leader(&self, group: GroupId, leader: NodeId) {
+        let mut own = self.groups.entry(group).or_default();
+        own.mark_unsent();
+        own.active_leader = Some(leader);
+    }
+
+    /// Handles a node's report that it has stepped down. The session delivers it before any later
+    /// confirmation of a barrier.
+    fn on_step_down(&self, group: GroupId, node: NodeId) {
+        if let Some(mut own) = self.groups.get_mut(&group) {
+            own.active_leader.take_if(|leader| *leader == node);
         }
     }
 
@@ -365,8 +393,17 @@ impl Failover {
 
     /// See [`SettlementBuffer::on_barrier_committed`].
     pub(in crate::replication) fn on_barrier_committed(&self, group: GroupId, barrier_id: u64) {
-        self.settlement_buffer
-            .on_barrier_committed(group, barrier_id);
+        if let Some(leader) = self
+            .settlement_buffer
+            .on_barrier_committed(group, barrier_id)
+        {
+            self.on_active_leader(group, leader);
+        }
+    }
+
+    /// See [`SettlementBuffer::on_step_down`].
+    pub(in crate::replication) fn on_step_down(&self, group: GroupId, node: NodeId) {
+        self.settlement_buffer.on_step_down(group, node);
     }
 
     /// See [`SettlementBuffer::push_requeue`].
@@ -538,8 +575,7 @@ impl Failover {
             return;
         }
         if from == replication.me() {
-            self.settlement_buffer
-                .on_barrier_committed(group, barrier_id)
+            self.on_barrier_committed(group, barrier_id)
         } else {
             replication.send_to(
                 from,
@@ -591,6 +627,12 @@ mod tests {
         Some(LEADER)
     }
 
+    fn resynced_buffer() -> SettlementBuffer {
+        let settled = SettlementBuffer::default();
+        settled.set_active_leader(GROUP, LEADER);
+        settled
+    }
+
     fn keep(settled: &SettlementBuffer, entries: &[EntryId]) -> u64 {
         settled.push(GROUP, QueueId(7), (entries, &[]), Settlement::Ack)
     }
@@ -610,7 +652,7 @@ mod tests {
 
     #[test]
     fn committed_settlements_are_dropped_and_the_rest_is_replayed_to_the_next_leader() {
-        let settled = SettlementBuffer::default();
+        let settled = resynced_buffer();
         let first = keep(&settled, &ENTRIES);
         let second = keep(&settled, &ENTRIES[..1]);
         settled.mark_sent(&settled.ticket(GROUP, first, Some(LEADER)));
@@ -631,7 +673,7 @@ mod tests {
 
     #[test]
     fn a_barrier_covers_only_settlements_sent_to_the_same_leader() {
-        let settled = SettlementBuffer::default();
+        let settled = resynced_buffer();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(GROUP, run, Some(NEXT)));
         assert_eq!(
@@ -644,7 +686,7 @@ mod tests {
 
     #[test]
     fn a_barrier_from_before_the_last_resync_is_ignored() {
-        let settled = SettlementBuffer::default();
+        let settled = resynced_buffer();
         let run = keep(&settled, &ENTRIES);
         settled.mark_sent(&settled.ticket(GROUP, run, Some(LEADER)));
         let barrier_id = barrier_id(&settled);
@@ -654,8 +696,25 @@ mod tests {
     }
 
     #[test]
+    fn a_barrier_covers_nothing_until_its_leader_has_shown_that_it_leads() {
+        let (stepped_down, reconnected) = (resynced_buffer(), resynced_buffer());
+        stepped_down.on_step_down(GROUP, LEADER);
+        reconnected.on_link_change(LEADER);
+        for settled in [SettlementBuffer::default(), stepped_down, reconnected] {
+            let commit_barrier = || settled.on_barrier_committed(GROUP, barrier_id(&settled));
+            settled.mark_sent(&settled.ticket(GROUP, keep(&settled, &ENTRIES), Some(LEADER)));
+            assert_eq!(commit_barrier(), Some(LEADER));
+
+            settled.set_active_leader(GROUP, LEADER);
+            assert_eq!(sent_count(&settled, LEADER), 2);
+            assert_eq!(commit_barrier(), None);
+            assert_eq!(sent_count(&settled, NEXT), 0);
+        }
+    }
+
+    #[test]
     fn a_barrier_waits_for_its_interval_unless_something_needs_it() {
-        let (settled, start) = (SettlementBuffer::default(), Instant::now());
+        let (settled, start) = (resynced_buffer(), Instant::now());
         let send = |entries: &[EntryId]| {
             let ticket = settled.ticket(GROUP, keep(&settled, entries), Some(LEADER));
             settled.mark_sent(&ticket);
@@ -691,7 +750,7 @@ mod tests {
 
     #[test]
     fn a_barrier_that_is_almost_due_follows_the_next_settlement() {
-        let (settled, start) = (SettlementBuffer::default(), Instant::now());
+        let (settled, start) = (resynced_buffer(), Instant::now());
         let send =
             || settled.mark_sent(&settled.ticket(GROUP, keep(&settled, &ENTRIES), Some(LEADER)));
         assert!(!send());
@@ -709,7 +768,7 @@ mod tests {
 
     #[test]
     fn the_settlement_buffer_is_bounded() {
-        let settled = SettlementBuffer::default();
+        let settled = resynced_buffer();
         let many = vec![EntryId(1); 1 << 16];
         for _ in 0..20 {
             keep(&settled, &many);
@@ -719,7 +778,7 @@ mod tests {
 
     #[test]
     fn a_barrier_covers_nothing_that_was_sent_on_an_earlier_link() {
-        let settled = SettlementBuffer::default();
+        let settled = resynced_buffer();
         let [sent, being_sent] =
             [(); 2].map(|()| settled.ticket(GROUP, keep(&settled, &ENTRIES), Some(LEADER)));
         settled.mark_sent(&sent);
