@@ -177,6 +177,7 @@ impl Round<'_> {
             }
         }
         let reports = self.reports(stream);
+        tracing::debug!(stream = stream.0, ?reports, "compared the members' logs");
         if self.own_report(stream).is_whole() || self.must_rely_on_leader(stream) {
             return Ok(());
         }
