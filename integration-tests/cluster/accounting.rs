@@ -1,6 +1,8 @@
 //! The balance of a queue and the default dead-letter queue, seen from nodes that do not lead it.
 
-use integration_tests::{QueueSpec, expect_soon};
+use std::time::Duration;
+
+use integration_tests::{ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::json;
 
 use crate::local_cluster::{TestCluster, name_of, others};
@@ -96,4 +98,30 @@ fn a_blocked_worker_on_a_follower_uses_up_no_delivery_limit() {
         assert_eq!(worker.expect_close().code, 406);
         control.expect_ready("work", 2);
     }
+}
+
+#[test]
+fn a_worker_that_waits_for_one_of_many_confirms_uses_up_no_delivery_limit() {
+    let (cluster, leader) = start_without_retries(&[]);
+    // The worker's node keeps its lease, so that only the one publish waits.
+    let metadata_leader = cluster.metadata_leader(leader);
+    let mut followers = others(leader).into_iter();
+    let paused = followers.find(|node| *node != metadata_leader).unwrap();
+    cluster.channel(paused).declare(&QueueSpec::durable("slow"));
+    let worker = cluster.channel(leader);
+    worker.declare(&QueueSpec::durable("fast"));
+    let timeout = json!({"consumer-timeout": 3_000, "consumer-timeout-action": "return"});
+    cluster.http(leader).add_policy("work", &timeout);
+    worker.put_all("slow", ["first"]);
+
+    worker.prefetch(1);
+    worker.consume(&ConsumerSpec::of("work"));
+    assert_eq!(worker.expect_delivery().text(), "a");
+    cluster.node(paused).pause();
+    worker.put("slow", "result");
+    expect_soon("the redelivery", &Some("a".to_owned()), || {
+        worker.put("fast", "result");
+        let next = worker.delivery_within(Duration::from_millis(10));
+        next.map(|delivery| delivery.text())
+    });
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon};
 
-use crate::local_cluster::{TestCluster, name_of, others};
+use crate::local_cluster::{TestCluster, others};
 use crate::vhost_defaults::start_with_current_rules;
 
 pub(crate) fn count(delivery: &Delivery) -> i64 {
@@ -89,10 +89,7 @@ fn a_node_that_stops_during_an_election_leaves_its_requeues_with_the_next_leader
     cluster.channel(1).declare(&QueueSpec::quorum("q"));
     cluster.expect_voters(["q".to_owned()].into_iter());
     // The metadata keeps its leader, so that the end of the epoch does not wait for an election.
-    let metadata_leader = cluster.http(1).get("/api/cluster/groups")[0]["leader"].take();
-    let staying = (1..=3)
-        .find(|node| metadata_leader == name_of(*node))
-        .unwrap();
+    let staying = cluster.metadata_leader(1);
     let [stopping, leader] = others(staying);
     cluster.move_leader("q", leader, leader);
     expect_soon("the leader", &leader, || cluster.leader("q", stopping));

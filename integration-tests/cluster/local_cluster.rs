@@ -422,6 +422,17 @@ impl TestCluster {
         poll().expect("It was there a moment ago.")
     }
 
+    /// Waits until `seen_from` knows a leader of the metadata, and returns that leader.
+    pub(crate) fn metadata_leader(&self, seen_from: u64) -> u64 {
+        let http = self.http(seen_from);
+        let poll = || {
+            let groups = http.get("/api/cluster/groups");
+            groups[0]["leader"].as_str().and_then(number_of)
+        };
+        expect_soon("the metadata has a leader", &true, || poll().is_some());
+        poll().expect("It was there a moment ago.")
+    }
+
     /// Waits until this node has noticed that another one is gone.
     #[track_caller]
     pub(crate) fn expect_missed(&self, seen_from: u64) {

@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use broker_core::{Millis, Timestamp};
+use parking_lot::Mutex;
 
 use crate::base::clock;
 
@@ -11,6 +12,22 @@ use crate::base::clock;
 const REACTION_TIME: Millis = Millis(2_000);
 /// A connection with a publish that stays in flight for this many checks waits for a disk or a leader.
 const STALLED_CHECKS: u32 = 4;
+
+/// Finds out whether one of a numbered sequence of requests has been open for [`STALLED_CHECKS`] checks.
+#[derive(Default)]
+pub(super) struct StallDetector {
+    /// The number of the latest request at each of the previous checks, oldest first.
+    latest: [u64; STALLED_CHECKS as usize - 1],
+}
+
+impl StallDetector {
+    /// Counts a check. Checks at which no request is open may be left out.
+    pub(super) fn check(&mut self, oldest_open: Option<u64>, latest: u64) -> bool {
+        let awaited = std::mem::replace(&mut self.latest[0], latest);
+        self.latest.rotate_left(1);
+        oldest_open.is_some_and(|oldest| oldest <= awaited)
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct BackPressure {
@@ -22,10 +39,7 @@ pub(crate) struct BackPressure {
     is_exempt: AtomicBool,
     /// The number of outcomes so far. A publish to several queues can have several.
     outcomes: AtomicU64,
-    /// The value of `outcomes` at which all that an earlier check found in flight has completed.
-    awaited_outcomes: AtomicU64,
-    /// The checks since that one.
-    waiting_checks: AtomicU32,
+    publishes: Mutex<StallDetector>,
     /// The number of [`WriteWait`]s that exist.
     write_waits: AtomicU32,
     /// The checks that have found a [`WriteWait`] since the last one began.
@@ -77,18 +91,15 @@ impl BackPressure {
     }
 
     /// Counts a periodic check, and returns whether the publishes in flight or a [`WriteWait`] are stalled.
-    pub(crate) fn check_stalled(&self, in_flight: u64) -> bool {
+    ///
+    /// Outcomes are taken to arrive in the order of the publishes, so later ones can hide a stalled one.
+    /// Only a channel in confirm mode knows which publish an outcome is for.
+    pub(super) fn check_stalled(&self, in_flight: u64) -> bool {
         let outcomes = self.outcomes.load(Ordering::Relaxed);
-        if in_flight == 0 || outcomes >= self.awaited_outcomes.load(Ordering::Relaxed) {
-            self.awaited_outcomes
-                .store(outcomes + in_flight, Ordering::Relaxed);
-            self.waiting_checks.store(0, Ordering::Relaxed);
-        }
-        let count =
-            |checks: &AtomicU32| checks.fetch_add(1, Ordering::Relaxed) >= STALLED_CHECKS - 1;
-        let is_publish_stalled = in_flight > 0 && count(&self.waiting_checks);
-        let is_wait_stalled =
-            self.write_waits.load(Ordering::Relaxed) > 0 && count(&self.write_wait_checks);
+        let oldest = (in_flight > 0).then_some(outcomes + 1);
+        let is_publish_stalled = self.publishes.lock().check(oldest, outcomes + in_flight);
+        let is_wait_stalled = self.write_waits.load(Ordering::Relaxed) > 0
+            && self.write_wait_checks.fetch_add(1, Ordering::Relaxed) >= STALLED_CHECKS - 1;
         is_publish_stalled || is_wait_stalled
     }
 
@@ -127,6 +138,19 @@ mod tests {
         assert!(pressure.check_stalled(1));
         pressure.record_outcomes(1);
         assert!(!pressure.check_stalled(2), "these are of the next publish");
+    }
+
+    #[test]
+    fn a_request_is_stalled_in_time_although_earlier_ones_were_slow_too() {
+        let mut detector = StallDetector::default();
+        assert!(!detector.check(Some(1), 1));
+        // Request 2 begins. Request 1 ends just before it would be stalled.
+        for _ in 2..STALLED_CHECKS {
+            assert!(!detector.check(Some(1), 2));
+        }
+        assert!(!detector.check(Some(2), 2));
+        assert!(detector.check(Some(2), 2));
+        assert!(!detector.check(Some(3), 3));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use broker_core::{ConsumerTag, Refusal};
 use parking_lot::Mutex;
 
 use self::plain_publishes::PlainPublishes;
+use super::back_pressure::StallDetector;
 use super::channel_block::ChannelFlow;
 use super::connection_state::ConnectionState;
 use super::outbox::Outgoing;
@@ -115,6 +116,7 @@ impl ChannelDeliveries {
 struct ConfirmState {
     confirms: Confirms,
     runs: Vec<ConfirmRun>,
+    stall: StallDetector,
     /// Whether the channel is closed. A new channel may have reused its number, and its publisher
     /// would mistake a late ack for its own.
     is_closed: bool,
@@ -147,6 +149,7 @@ impl ChannelState {
             confirms: Mutex::new(ConfirmState {
                 confirms: Confirms::new(),
                 runs: Vec::new(),
+                stall: StallDetector::default(),
                 is_closed: false,
             }),
             plain_publishes: PlainPublishes::default(),
@@ -227,6 +230,14 @@ impl ChannelState {
         self.confirms.lock().confirms.unconfirmed()
     }
 
+    /// Counts a periodic check, and returns whether a publish has long been waiting for its confirm.
+    pub(super) fn check_confirms_stalled(&self) -> bool {
+        let ConfirmState {
+            confirms, stall, ..
+        } = &mut *self.confirms.lock();
+        stall.check(confirms.oldest_waiting(), confirms.published())
+    }
+
     /// Records the outcome that one log entry or queue reports for a range of publishes.
     pub(crate) fn complete_publishes(&self, numbers: RangeInclusive<u64>, outcome: PublishOutcome) {
         self.confirms
@@ -242,6 +253,7 @@ impl ChannelState {
             confirms,
             runs,
             is_closed: ended,
+            ..
         } = &mut *state;
         runs.clear();
         confirms.take(runs);

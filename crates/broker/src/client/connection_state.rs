@@ -291,10 +291,17 @@ impl ConnectionState {
         }
     }
 
-    /// See [`BackPressure::check_stalled`].
+    /// Counts a periodic check, and returns whether a publish or a commit is stalled.
     pub(crate) fn check_stalled(&self) -> bool {
-        self.back_pressure
-            .check_stalled(self.in_flight.load(Ordering::Acquire))
+        let in_flight = self.in_flight.load(Ordering::Acquire);
+        let mut is_stalled = self.back_pressure.check_stalled(in_flight);
+        if in_flight > 0 {
+            let channels = self.channels.lock().clone();
+            for channel in channels {
+                is_stalled |= channel.check_confirms_stalled();
+            }
+        }
+        is_stalled
     }
 
     pub(crate) fn has_in_flight(&self) -> bool {
