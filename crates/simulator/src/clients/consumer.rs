@@ -115,6 +115,7 @@ pub(super) async fn subscribe(
     channel.consume(consume).await?;
     channel.start_consumer(&tag);
     history::record(Event::Subscribed(connection.id, incarnation));
+    connection.channel_now().await_consumer_start(&tag).await;
     Ok(())
 }
 

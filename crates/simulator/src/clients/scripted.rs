@@ -156,8 +156,10 @@ async fn perform(
         Act::Annotate => annotate(connection).await?,
         Act::Throttle => {
             let channel = connection.channel().await;
-            channel.flow(false);
-            channel.flow(true);
+            for active in [false, true] {
+                channel.flow(active);
+                channel.await_flow().await;
+            }
             channel.qos_global(0, 1).await?;
         }
         Act::Cancel => connection.channel().await.cancel(consumer::TAG).await,
