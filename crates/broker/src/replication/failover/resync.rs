@@ -210,11 +210,9 @@ pub(in crate::replication) fn detach_if_closed(
 
 impl Failover {
     /// Schedules a full response to this leader, which may have missed everything that was sent so
-    /// far.
+    /// far. The caller must have marked the group's settlements as unsent: the leader's next message may
+    /// confirm an earlier barrier, which would discard the settlements before that barrier.
     fn schedule_resync_response(&self, group: GroupId, leader: NodeId) {
-        // Reset now. The leader's next message may confirm an earlier barrier, which would discard
-        // the settlements before that barrier.
-        self.settlement_buffer.reset(group);
         self.pending_resyncs.0.lock().insert(group, (leader, false));
     }
 
@@ -334,6 +332,7 @@ impl Failover {
         for group in GroupId::up_to(replication.engine.group_count)
             .filter(|group| self.group_leader(replication, *group) == Some(node))
         {
+            self.settlement_buffer.reset(group);
             self.schedule_resync_response(group, node);
         }
     }

@@ -80,7 +80,8 @@ impl Channel {
     }
 
     /// Handles `basic.consume`. The consumer gets no deliveries until [`Channel::start_consumer`],
-    /// so that `consume-ok` can be written first.
+    /// so that `consume-ok` can precede them. That reply is due with the first delivery, or after
+    /// [`Channel::await_consumer_start`].
     ///
     /// # Errors
     /// Access is refused, the queue is missing, locked, in exclusive use or at its consumer limit,
