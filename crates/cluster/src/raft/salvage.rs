@@ -151,7 +151,13 @@ impl SalvagedLog {
     /// Returns the batches of the newest whole log with their machine indexes, oldest first. They
     /// include supplied ones that the checkpoint covers.
     pub fn batches(&self) -> Vec<(u64, Bytes)> {
-        let entries = self.back_from(self.whole());
+        self.whole()
+            .map_or_else(Vec::new, |last| self.batches_up_to(last))
+    }
+
+    /// Like [`Self::batches`], for the consecutive entries that end with `last`.
+    pub fn batches_up_to(&self, last: LogPosition) -> Vec<(u64, Bytes)> {
+        let entries = self.back_from(Some(last));
         let mut batches = Vec::from_iter(
             entries.filter_map(|entry| Some((entry.id.index(), entry.batch()?.clone()))),
         );

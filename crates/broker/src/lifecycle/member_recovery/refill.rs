@@ -6,7 +6,7 @@
 //!
 //! If every member has lost a part, the queue gets what any of them has. Segments are mostly in id
 //! order, so the neighbours of a lost part bound its ids. An operator is needed only if those ranges
-//! overlap on all members.
+//! overlap on all members, and no log has the entries of the overlap.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::metadata::QueueRecord;
-use broker_core::queue::QueueMachine;
+use broker_core::queue::{EntryId, QueueMachine};
 use broker_core::work_queue::delivery_time;
 use bytes::Bytes;
 use storage::{DamagedDirectory, LogStreamId, StorageError, StoreId, StoredItem};
@@ -26,7 +26,7 @@ use crate::base::clock;
 use crate::format::attributes::{Attributes, uncounted};
 use crate::format::batch::{BatchCommand, BatchCommands, Blob, EntryMeta};
 use crate::format::checkpoint::QueueCheckpoint;
-use crate::format::ids::{entry_id, first_id_after};
+use crate::format::ids::{entry_id, first_id_after, index_of};
 use crate::format::message_ref::MessageRef;
 use crate::replication::protocol::salvage::{SalvageCall, SalvageReply};
 
@@ -101,6 +101,22 @@ struct Search {
     unreadable: BTreeSet<u64>,
 }
 
+impl Search {
+    /// Notes that the live messages with these ids are known.
+    fn mark_known(&mut self, known: Range<u64>) {
+        if known.is_empty() {
+            return;
+        }
+        let parts = self.unknown.iter().flat_map(|ids| {
+            [
+                ids.start..ids.end.min(known.start),
+                ids.start.max(known.end)..ids.end,
+            ]
+        });
+        self.unknown = parts.filter(|ids| !ids.is_empty()).collect();
+    }
+}
+
 impl Refill {
     pub(super) fn new(
         remains: &Remains,
@@ -170,12 +186,9 @@ impl Refill {
             unknown: Vec::from_iter(Some(before_log).filter(|ids| !ids.is_empty())),
             unreadable: BTreeSet::new(),
         };
-        let mut logged = self.read_log(round.remains, own.covered);
-        let lacking = self.lacking(dir, logged.keys().copied(), &search)?;
-        self.add(
-            dir,
-            &Vec::from_iter(lacking.iter().filter_map(|id| logged.remove(id))),
-        )?;
+        let batches = round.remains.logs[&self.stream].lock().batches();
+        let logged = self.read_log(batches, own.covered);
+        self.add_lacking(dir, logged, &search)?;
         if search.unknown.is_empty() {
             return Ok(None);
         }
@@ -199,10 +212,53 @@ impl Refill {
             }
         }
         self.holes.narrow(&mut search.unknown, u64::MAX);
+        // The missing entry may have removed some of those messages, so this too is a last resort.
+        if obstacle.is_none() {
+            obstacle = self.fetch_before_gap(round, dir, &mut search)?;
+        }
         let is_complete = search.unknown.is_empty() && search.unreadable.is_empty();
         let is_member = reports.best().is_none_or(|best| best.has_voter(round.me));
         let may_start = is_complete || round.is_loss_accepted || !is_member;
         Ok(obstacle.or((!may_start).then_some(Obstacle::NoCopy)))
+    }
+
+    /// Looks for the remaining messages in the log entries before the newest one that no member has. A
+    /// lagging member can have them there, and not yet in its segments.
+    fn fetch_before_gap(
+        &mut self,
+        round: &Round<'_>,
+        dir: &mut DamagedDirectory,
+        search: &mut Search,
+    ) -> Result<Option<Obstacle>, StorageError> {
+        let (log, own) = (
+            &round.remains.logs[&self.stream],
+            round.own_report(self.stream),
+        );
+        let Some(gap) = own.whole.and_then(|last| log.lock().missing(last)) else {
+            return Ok(None);
+        };
+        let unreadable = search.unreadable.iter().map(|id| *id..id.saturating_add(1));
+        for ids in Vec::from_iter(search.unknown.iter().cloned().chain(unreadable)) {
+            let last_index = index_of(EntryId(ids.end - 1)).min(gap.index() - 1);
+            let Some(last) = gap.earlier_of_same_leader(last_index) else {
+                continue;
+            };
+            let after = index_of(EntryId(ids.start)).saturating_sub(1);
+            let logged_after = match round.fetch_entries(self.stream, last, after) {
+                Ok(index) => index,
+                Err(obstacle) => return Ok(Some(obstacle)),
+            };
+            let batches = log.lock().batches_up_to(last);
+            let mut logged = self.read_log(batches, own.covered);
+            logged.retain(|id, _| ids.contains(id));
+            self.add_lacking(dir, logged, search)?;
+            search.mark_known(
+                ids.start.max(first_id_after(logged_after))
+                    ..ids.end.min(first_id_after(last_index)),
+            );
+        }
+        search.unreadable.retain(|id| !self.fetched.contains(id));
+        Ok(None)
     }
 
     /// Fetches from the segments of one node; if `is_listed`, only the unreadable messages. Returns
@@ -292,6 +348,17 @@ impl Refill {
         Ok(ids)
     }
 
+    fn add_lacking(
+        &mut self,
+        dir: &mut DamagedDirectory,
+        mut items: BTreeMap<u64, StoredItem>,
+        search: &Search,
+    ) -> Result<(), StorageError> {
+        let lacking = self.lacking(dir, items.keys().copied(), search)?;
+        let items = Vec::from_iter(lacking.iter().filter_map(|id| items.remove(id)));
+        self.add(dir, &items)
+    }
+
     fn add(
         &mut self,
         dir: &mut DamagedDirectory,
@@ -304,11 +371,10 @@ impl Refill {
         Ok(())
     }
 
-    /// Returns the queue's messages in the log, and records its removals up to the covered index.
-    fn read_log(&mut self, remains: &Remains, covered: u64) -> BTreeMap<u64, StoredItem> {
+    /// Returns the queue's messages in these batches, and records its removals up to the covered index.
+    fn read_log(&mut self, batches: Vec<(u64, Bytes)>, covered: u64) -> BTreeMap<u64, StoredItem> {
         let (own, mut items) = (self.queue.id.0, BTreeMap::new());
         let rules = QueueMachine::new(self.queue.kind, &self.queue.settings, clock::now());
-        let batches = remains.logs[&self.stream].lock().batches();
         for (index, batch) in batches {
             let mut ids = (0..).map(|ordinal| entry_id(index, ordinal).0);
             for command in BatchCommands::of(&batch).into_iter().flatten().flatten() {
@@ -407,6 +473,19 @@ mod tests {
             holes.narrow(&mut unknown, 100);
             assert_eq!(unknown.len(), left);
         }
+    }
+
+    #[test]
+    fn only_the_ids_that_were_read_become_known() {
+        let mut search = Search {
+            end: 100,
+            unknown: vec![10..20, 30..31, 40..50],
+            unreadable: BTreeSet::new(),
+        };
+        search.mark_known(Range { start: 45, end: 42 });
+        search.mark_known(12..15);
+        search.mark_known(30..31);
+        assert_eq!(search.unknown, [10..12, 15..20, 40..50]);
     }
 
     #[test]

@@ -22,11 +22,15 @@ impl LogPosition {
         self.0.index.saturating_add(1)
     }
 
+    /// Returns the id of the entry that this entry's leader may have written at an earlier machine index.
+    /// A leader never replaces its own entries, so if that entry exists, every log with this one has it.
+    pub fn earlier_of_same_leader(self, index: u64) -> Option<Self> {
+        let index = index.checked_sub(1).filter(|own| *own < self.0.index)?;
+        Some(Self(LogId::new(self.0.leader_id, index)))
+    }
+
     pub(super) fn previous_of_same_leader(self) -> Option<Self> {
-        Some(Self(LogId::new(
-            self.0.leader_id,
-            self.0.index.checked_sub(1)?,
-        )))
+        self.earlier_of_same_leader(self.0.index)
     }
 }
 

@@ -149,6 +149,19 @@ fn a_member_that_has_cut_its_log_still_supplies_the_later_entries() {
 }
 
 #[test]
+fn batches_before_a_missing_entry_are_found_only_if_they_have_its_leader() {
+    let log = without_batch(6);
+    let gap = log.missing(LogPosition(id(2, 7))).expect("an entry");
+    let up_to = |index| {
+        let batches = log.batches_up_to(gap.earlier_of_same_leader(index)?);
+        Some(Vec::from_iter(batches.into_iter().map(|(_, batch)| batch)))
+    };
+    assert_eq!(up_to(6).expect("an id"), ALL[..4]);
+    assert_eq!(up_to(3), Some(Vec::new()), "that entry is of term 1");
+    assert_eq!([up_to(0), up_to(gap.index())], [None, None]);
+}
+
+#[test]
 fn an_accepted_loss_costs_only_the_missing_entries() {
     let mut log = without_batch(5);
     log.fill(LogPosition(id(2, 7)), 10);
