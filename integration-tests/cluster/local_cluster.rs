@@ -415,21 +415,20 @@ impl TestCluster {
 
     /// Waits until `seen_from` knows a leader of the queue, and returns that leader.
     pub(crate) fn leader(&self, queue: &str, seen_from: u64) -> u64 {
-        let http = self.http(seen_from);
         let path = format!("/api/queues/%2F/{queue}");
-        let poll = || http.get(&path)["leader"].as_str().and_then(number_of);
-        expect_soon("the queue has a leader", &true, || poll().is_some());
-        poll().expect("It was there a moment ago.")
+        self.await_leader(seen_from, &path, "/leader")
     }
 
     /// Waits until `seen_from` knows a leader of the metadata, and returns that leader.
     pub(crate) fn metadata_leader(&self, seen_from: u64) -> u64 {
+        self.await_leader(seen_from, "/api/cluster/groups", "/0/leader")
+    }
+
+    /// Waits until the response for `path` names a node at this JSON pointer, and returns that node.
+    fn await_leader(&self, seen_from: u64, path: &str, pointer: &str) -> u64 {
         let http = self.http(seen_from);
-        let poll = || {
-            let groups = http.get("/api/cluster/groups");
-            groups[0]["leader"].as_str().and_then(number_of)
-        };
-        expect_soon("the metadata has a leader", &true, || poll().is_some());
+        let poll = || number_of(http.get(path).pointer(pointer)?.as_str()?);
+        expect_soon(&format!("{path} has a leader"), &true, || poll().is_some());
         poll().expect("It was there a moment ago.")
     }
 
