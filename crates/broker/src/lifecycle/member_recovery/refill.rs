@@ -6,7 +6,7 @@
 //!
 //! If every member has lost a part, the queue gets what any of them has. Segments are mostly in id
 //! order, so the neighbours of a lost part bound its ids. An operator is needed only if those ranges
-//! overlap on all members, and no log has the entries of the overlap.
+//! overlap on all members, and no log has entries for the overlap that are known to be committed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -212,7 +212,8 @@ impl Refill {
             }
         }
         self.holes.narrow(&mut search.unknown, u64::MAX);
-        // The missing entry may have removed some of those messages, so this too is a last resort.
+        // An entry that no member has may have removed messages of earlier entries, so those are used
+        // only when all members have answered.
         if obstacle.is_none() {
             obstacle = self.fetch_before_gap(round, dir, &mut search)?;
         }
