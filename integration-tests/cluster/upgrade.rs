@@ -4,7 +4,6 @@
 mod snapshots;
 mod work_queues;
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::env;
 use std::os::unix::fs::symlink;
@@ -334,21 +333,17 @@ impl Drop for Cluster {
 }
 
 #[track_caller]
-fn publish(channel: &Channel, queue: &str, text: &str) -> u64 {
-    publish_with(channel, queue, text, Properties::persistent())
+fn publish(channel: &Channel, queue: &str, text: &str) {
+    publish_with(channel, queue, text, Properties::persistent());
 }
 
-/// Publishes until the queue confirms. Returns the number of nacks, which a change of leader can cause.
+/// Publishes until the queue confirms. A publish may be nacked while a leader changes.
 #[track_caller]
-fn publish_with(channel: &Channel, queue: &str, text: &str, properties: Properties) -> u64 {
+fn publish_with(channel: &Channel, queue: &str, text: &str, properties: Properties) {
     let publication = Publication::to_queue(queue, text).with(properties);
-    let nacks = Cell::new(0);
     expect_soon(&format!("a confirm from {queue}"), &true, || {
-        let is_confirmed = channel.publish_confirmed(&publication);
-        nacks.set(nacks.get() + u64::from(!is_confirmed));
-        is_confirmed
+        channel.publish_confirmed(&publication)
     });
-    nacks.get()
 }
 
 /// Asserts that `next` returns these texts. One may repeat, if a nacked publish was stored too.

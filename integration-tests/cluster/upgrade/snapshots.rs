@@ -21,20 +21,6 @@ fn lead(cluster: &Cluster, node: u64) {
     });
 }
 
-/// Returns whether a node has installed the queue's snapshot from one of `senders` since its last start.
-fn has_installed_snapshot(log: &str, senders: &[u64]) -> bool {
-    let is_from_sender = |line: &str| {
-        senders
-            .iter()
-            .any(|sender| line.contains(&format!("from={sender}")))
-    };
-    log.lines()
-        .rev()
-        .take_while(|line| !line.contains("starting version="))
-        .filter(|line| line.contains("installing a snapshot") && line.contains("stream=2"))
-        .any(is_from_sender)
-}
-
 #[test]
 #[ignore = "needs the previous release; run integration-tests/release/upgrade/run"]
 fn each_release_catches_up_from_a_snapshot_of_the_other() {
@@ -48,19 +34,16 @@ fn each_release_catches_up_from_a_snapshot_of_the_other() {
     let publisher = cluster.node(2).channel();
     publisher.declare(&QueueSpec::quorum("q"));
     std::fs::remove_file(cluster.node(NEW).link()).expect("The link can be removed.");
-    let (mut texts, mut nacks) = (Vec::new(), 0);
-    let (old_nodes, new_nodes) = (&[OLD, 2][..], &[NEW][..]);
-    for (senders, receiver, loses_segment) in [
-        (old_nodes, NEW, false),
-        (new_nodes, OLD, false),
-        (old_nodes, NEW, true),
-    ] {
-        lead(&cluster, senders[0]);
+    let mut texts = Vec::new();
+    for (sender, receiver, loses_segment) in
+        [(OLD, NEW, false), (NEW, OLD, false), (OLD, NEW, true)]
+    {
+        lead(&cluster, sender);
         let process = &mut cluster.nodes[receiver as usize - 1].process;
         assert!(process.terminate().success());
         for _ in 0..80 {
             let text = format!("{:>10}", texts.len()).repeat(10_000);
-            nacks += publish(&publisher, "q", &text);
+            publish(&publisher, "q", &text);
             texts.push(text);
         }
         if loses_segment {
@@ -71,18 +54,17 @@ fn each_release_catches_up_from_a_snapshot_of_the_other() {
         }
         process.restart();
         expect_after(RECOVERY, "a snapshot", &true, || {
-            has_installed_snapshot(&process.stderr_tail(), senders)
+            // The log also has the snapshots of earlier starts.
+            let log = process.stderr_tail();
+            let since_start = log.rsplit("starting version=").next().unwrap_or_default();
+            since_start.lines().any(|line| {
+                line.contains("installing a snapshot")
+                    && line.contains("stream=2")
+                    && line.contains(&format!("from={sender}"))
+            })
         });
         lead(&cluster, receiver);
-        // A nacked publish may have been stored too.
-        let (ready, confirmed) = (publisher.ready("q"), texts.len() as u64);
-        assert!(
-            (confirmed..=confirmed + nacks).contains(&ready),
-            "{ready} messages are ready after {confirmed} confirms and {nacks} nacks"
-        );
+        assert_eq!(publisher.ready("q"), texts.len() as u64);
     }
-    let mut taken = publisher.take_all("q");
-    assert!(taken.len() as u64 <= texts.len() as u64 + nacks);
-    taken.dedup();
-    assert!(taken == texts);
+    assert!(publisher.take_all("q") == texts);
 }
