@@ -168,14 +168,23 @@ impl<'a> Subject<'a> {
         self.timeline.is_deposed(seen.node, self.queue(), seen.at)
     }
 
-    /// Returns the last removal by a leader. If that is an ack which no consumer has sent, it repeats
-    /// the decision of an earlier leader.
+    /// Returns whether a later leader has delivered the copy, and so never applied this removal.
+    fn is_undone(&self, removal: &Observation) -> bool {
+        self.copy.dispatches().any(|delivery| {
+            delivery.node != removal.node
+                && delivery.at > removal.at
+                && self
+                    .timeline
+                    .was_elected(delivery.node, self.queue(), removal.at..delivery.at)
+        })
+    }
+
+    /// Returns the last removal by a leader, unless a failover has undone it. If that is an ack which no
+    /// consumer has sent, it repeats the decision of an earlier leader.
     pub(super) fn final_removal(&self) -> Option<FinalRemoval> {
-        let by_leader = self
-            .copy
-            .removals()
-            .rfind(|seen| !self.is_by_deposed_leader(seen));
-        let last = by_leader.or_else(|| self.copy.removals().next_back())?;
+        let lasting = || self.copy.removals().filter(|seen| !self.is_undone(seen));
+        let by_leader = lasting().rfind(|seen| !self.is_by_deposed_leader(seen));
+        let last = by_leader.or_else(|| lasting().next_back())?;
         let ack = CopyStep::Removed(RemovalReason::Acked);
         let earlier = self
             .copy
@@ -196,8 +205,7 @@ impl<'a> Subject<'a> {
 
     /// Returns whether its queue was deleted before anything else removed it.
     pub(super) fn is_deleted_with_queue(&self) -> bool {
-        self.timeline.queues.deleted_at(self.copy.queue) < NEVER
-            && self.copy.removals().next().is_none()
+        self.timeline.queues.deleted_at(self.copy.queue) < NEVER && self.final_removal().is_none()
     }
 
     /// Returns whether it has left without reaching a client or another queue, and that was judged.

@@ -46,6 +46,8 @@ fn again(count: u32) -> Step {
 #[derive(Clone)]
 struct History {
     queue: Queue,
+    /// The node that reports the queue's steps.
+    node: u64,
     now: Duration,
     records: Vec<Record>,
 }
@@ -56,6 +58,7 @@ impl History {
         (1..=3).fold(
             Self {
                 queue,
+                node: 1,
                 now,
                 records,
             },
@@ -100,6 +103,11 @@ impl History {
         Self { queue, ..self }
     }
 
+    /// Makes another node report the later steps of the queue.
+    fn on_node(self, node: u64) -> Self {
+        Self { node, ..self }
+    }
+
     fn confirmed(self, message: MessageId) -> Self {
         self.steps(PUBLISHER, message, &[Published, Confirmed])
     }
@@ -125,17 +133,14 @@ impl History {
     fn queue_step(self, step: QueueStep) -> Self {
         let mut queue = self.incarnation();
         queue.id += u64::from(step == QueueStep::Created);
-        self.then(Event::Queue {
-            node: 1,
-            queue,
-            step,
-        })
+        let node = self.node;
+        self.then(Event::Queue { node, queue, step })
     }
 
     fn copy_step(self, message: MessageId, step: CopyStep) -> Self {
-        let (queue, entry) = (self.incarnation(), message);
+        let (node, queue, entry) = (self.node, self.incarnation(), message);
         self.then(Event::Copy {
-            node: 1,
+            node,
             queue,
             entry,
             message,

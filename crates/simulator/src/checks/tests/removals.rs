@@ -66,6 +66,19 @@ fn a_purge_runs_once_and_reports_what_it_has_removed() {
 }
 
 #[test]
+fn a_purge_has_not_taken_effect_if_the_next_leader_delivers_its_messages() {
+    let requested = empty().led_by(1).stored(1).request(Purge);
+    let failed_over = requested.purged(1).led_by(2).on_node(2);
+    let retry = |history: History| history.stored(2).purged(2).answer(Done(1));
+    retry(failed_over.clone()).violates(&[Check::RequestOnce]);
+
+    let held = retry(failed_over.delivered(1));
+    held.violates(&[]);
+    assert_eq!(in_the_end(&held), [Check::Lost]);
+    assert_eq!(in_the_end(&held.request(Delete).queue_step(Deleted)), []);
+}
+
+#[test]
 fn a_successful_purge_leaves_no_ready_message() {
     let after = |answer| empty().stored(1).request(Purge).answer(answer).delivered(1);
     after(Done(0)).violates(&[Check::RequestOnce]);

@@ -31,6 +31,17 @@ impl Timeline {
         })
     }
 
+    /// Returns whether this node became the queue's leader in this time.
+    pub(in crate::checks) fn was_elected(
+        &self,
+        node: u64,
+        queue: Queue,
+        time: Range<Duration>,
+    ) -> bool {
+        self.elections_of(queue, &time)
+            .any(|own| own.leader == node)
+    }
+
     /// Returns whether a quorum queue is on a standalone node.
     pub(in crate::checks) fn is_standalone(&self, queue: Queue) -> bool {
         let always = Duration::ZERO..NEVER;
