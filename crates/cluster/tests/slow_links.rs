@@ -520,18 +520,25 @@ async fn no_entry_is_sent_twice_over_a_slow_link() {
     assert_eq!(sent, [0, BACKLOG_BATCHES, BACKLOG_BATCHES]);
 }
 
-/// The outgoing links of one node, which take no time.
+/// The outgoing links of one node, which take no time unless a test sets `delay`.
 struct InstantTransport {
     from: NodeId,
     nodes: HashMap<NodeId, Arc<Links>>,
     frames: AtomicUsize,
+    delay: Mutex<Option<Duration>>,
 }
 
 impl Transport for InstantTransport {
     fn send(&self, to: NodeId, frame: Bytes) -> bool {
         self.frames.fetch_add(1, Ordering::Relaxed);
         let (from, links) = (self.from, self.nodes[&to].clone());
-        tokio::spawn(async move { links.receive(from, frame) });
+        let delay = *self.delay.lock();
+        tokio::spawn(async move {
+            if let Some(delay) = delay {
+                sleep(delay).await;
+            }
+            links.receive(from, frame);
+        });
         true
     }
 
@@ -551,6 +558,7 @@ fn connect_instant_nodes() -> (HashMap<NodeId, Arc<Links>>, [Arc<InstantTranspor
             from,
             nodes: nodes.clone(),
             frames: AtomicUsize::new(0),
+            delay: Mutex::default(),
         });
         nodes[&from].connect(transport.clone());
         transport
@@ -611,4 +619,22 @@ async fn a_spare_member_gets_fewer_requests_and_replaces_one_that_stalls() {
         (0..3).all(|member| applied(member) == 110)
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_does_not_wait_for_the_previous_reply_after_a_link_has_become_slow() {
+    const ROUND_TRIP: Duration = Duration::from_millis(300);
+    let (nodes, transports) = connect_instant_nodes();
+    let group = open_group(&nodes, LogStreamId(1)).await;
+    replicate(&group, 0).await;
+    let applied = || group[0].machine().applied.load(Ordering::Relaxed);
+    let before = applied();
+
+    for transport in &transports {
+        *transport.delay.lock() = Some(ROUND_TRIP / 2);
+    }
+    propose(&group[0], 1).await;
+    propose(&group[0], 1).await;
+    sleep(ROUND_TRIP + ROUND_TRIP / 4).await;
+    assert_eq!(applied(), before + 2);
 }

@@ -39,6 +39,9 @@ const PROPOSAL_WAIT: Duration = Duration::from_millis(1);
 const SPARE_INTERVAL: Duration = Duration::from_millis(5);
 /// A request with this many entries is not small. Its member may be catching up.
 const MANY_ENTRIES: u64 = 128;
+/// The longest that a small request to a near member holds back the next one. A member counts as near
+/// by the fastest round trip of its link, which may have become slow since.
+const REPLY_WAIT_MAX: Duration = Duration::from_millis(25);
 /// The interval between queries while no reply arrives.
 const QUERY_EVERY: Duration = Duration::from_millis(200);
 /// How long to wait before retrying when the link is full.
@@ -98,7 +101,8 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
             sleep_until(end).await;
         }
         loop {
-            let mut wake_at = Some(self.query_at);
+            let held_until = self.next_request_held_until();
+            let mut wake_at = Some(held_until.map_or(self.query_at, |at| at.min(self.query_at)));
             // A notice is urgent, so it waits until it can overtake no entry.
             if self.unanswered.is_empty() {
                 if let Some((notice, _)) = self.notice.take_if(|(_, at)| *at <= Instant::now()) {
@@ -110,7 +114,7 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
                     return Ok(None);
                 }
             }
-            let may_send = !self.requests.is_done() && self.has_room();
+            let may_send = !self.requests.is_done() && held_until.is_none() && self.has_room();
             tokio::select! {
                 biased;
                 reply = reply_to(self.replica, self.unanswered.front_mut()) => {
@@ -126,21 +130,27 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
                     None => {}
                 },
                 () = sleep_until(wake_at.unwrap_or(self.query_at)), if wake_at.is_some() => {
-                    self.send_query()?;
+                    self.send_query_if_due()?;
                 }
             }
         }
     }
 
-    /// Returns whether another request may be sent. Small ones overlap only for a distant member,
-    /// because for a near one that would just make them smaller.
-    fn has_room(&self) -> bool {
-        let Some(newest) = self.unanswered.back().filter(|call| call.has_entries()) else {
-            return true;
-        };
+    /// Returns until when the next request waits for a reply, if it does. Overlapping small requests
+    /// to a near member would just make them smaller.
+    fn next_request_held_until(&self) -> Option<Instant> {
+        let newest = self.unanswered.back().filter(|call| call.has_entries())?;
         let is_distant = || self.replica.links.fastest_round_trip(self.to) >= Some(DISTANT_FROM);
-        (newest.bytes >= BATCH_BYTES || is_distant())
-            && self.unanswered.len() < WINDOW_REQUESTS
+        let until = newest.since + REPLY_WAIT_MAX;
+        (newest.bytes < BATCH_BYTES && !is_distant() && Instant::now() < until).then_some(until)
+    }
+
+    /// Returns whether the window allows another request.
+    fn has_room(&self) -> bool {
+        if !self.unanswered.back().is_some_and(AppendCall::has_entries) {
+            return true;
+        }
+        self.unanswered.len() < WINDOW_REQUESTS
             && self.unanswered.iter().map(|call| call.bytes).sum::<usize>() < WINDOW_BYTES
             && !previous_release::reorders_appends(self.replica, self.to)
     }
@@ -178,8 +188,9 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
     }
 
     /// Sends a query. An unanswered one is repeated with its id, so that any reply to it counts.
-    fn send_query(&mut self) -> Result<(), NotReachable> {
-        let Some(newest) = self.unanswered.back() else {
+    fn send_query_if_due(&mut self) -> Result<(), NotReachable> {
+        let is_due = self.query_at <= Instant::now();
+        let Some(newest) = self.unanswered.back().filter(|_| is_due) else {
             return Ok(());
         };
         self.check_may_continue(newest)?;

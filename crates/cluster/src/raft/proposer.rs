@@ -1,6 +1,6 @@
 //! The task that submits a leader's proposals to openraft, in order.
 //!
-//! A near member has only one small request in flight (`append_stream`), so a proposal that arrives
+//! A near member usually has one small request in flight (`append_stream`), so a proposal that arrives
 //! meanwhile cannot be sent yet. It waits here, and then shares the leader's sync with others.
 
 use std::time::Duration;
