@@ -11,6 +11,9 @@ use crate::environment::network::LinkFault;
 
 /// The longest delay of a link. It also holds for what is in transit when the fault ends.
 pub(crate) const LINK_DELAY_MS_MAX: u64 = 600;
+/// The only jump for a pipeline that uses the clock. After a longer one, its messages could be due
+/// only when the run is over.
+const SHORT_CLOCK_JUMP_MS: i64 = 3_000;
 
 type Faults = Vec<(Range<Duration>, Fault)>;
 
@@ -267,7 +270,7 @@ impl<'a> EpisodePlanner<'a> {
                 return faults;
             }
             FaultKind::ClockJump => {
-                let sizes = [3_000, 60_000, 7_200_000];
+                let sizes = [SHORT_CLOCK_JUMP_MS, 60_000, 7_200_000];
                 let ms = self
                     .choices
                     .pick(&sizes[..if self.conditions.uses_clock { 1 } else { 3 }]);
@@ -383,6 +386,15 @@ impl<'a> EpisodePlanner<'a> {
                 let links = all.filter(|(a, b)| a != b && self.choices.chance(0.4));
                 Shape::Links(links.collect())
             }
+        }
+    }
+}
+
+/// Adapts episodes that were chosen for another pipeline to one that uses the clock.
+pub(super) fn shorten_clock_jumps(episodes: &mut [Episode]) {
+    for (_, fault) in episodes.iter_mut().flat_map(|episode| &mut episode.faults) {
+        if let Fault::ClockJump(_, ms) = fault {
+            *ms = ms.signum() * SHORT_CLOCK_JUMP_MS;
         }
     }
 }
