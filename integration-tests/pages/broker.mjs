@@ -33,7 +33,7 @@ export async function eventually(check) {
 
 /**
  * @typedef {object} Broker
- * @property {{amqp: string, http: string}[]} nodes The URLs of each node.
+ * @property {{amqp: string, http: string}[]} nodes The URLs of each node, in the order of their numbers.
  * @property {(method: string, path: string, body?: unknown) => Promise<any>} api Calls the first node's API.
  * @property {string[]} log
  * @property {() => Promise<void>} stop
@@ -49,8 +49,8 @@ export async function startBroker(binaries, nodeCount, settings = []) {
   const directory = mkdtempSync(join(tmpdir(), 'sluicemq-pages-'));
   const listeners = ['amqp', 'management', 'metrics'].flatMap((name) => ['--set', `listeners.${name}=127.0.0.1:0`]);
   const [program, args, readyLine] = nodeCount === 1
-    ? ['sluicemq', ['--data-dir', join(directory, 'data'), ...listeners, ...settings.flatMap((setting) => ['--set', setting])], /^ready .*\bamqp=(\S+).*\bmanagement=(\S+)/]
-    : ['sluicectl', ['dev', 'cluster', String(nodeCount)], /^amqp:\S+@(\S+) .*http:\/\/(\S+)/];
+    ? ['sluicemq', ['--data-dir', join(directory, 'data'), ...listeners, ...settings.flatMap((setting) => ['--set', setting])], /^ready .*\bamqp=(?<amqp>\S+).*\bmanagement=(?<http>\S+)/]
+    : ['sluicectl', ['dev', 'cluster', String(nodeCount)], /^amqp:\S+@(?<amqp>\S+) +# node (?<number>\d+),.*http:\/\/(?<http>\S+)/];
   const child = spawn(resolve(binaries, program), args, { cwd: directory, stdio: ['ignore', 'pipe', 'pipe'] });
   process.once('exit', () => {
     child.kill();
@@ -69,8 +69,12 @@ export async function startBroker(binaries, nodeCount, settings = []) {
     for (const input of [child.stdout, child.stderr]) {
       createInterface({ input }).on('line', (line) => {
         log.push(line);
-        const [, amqp, http] = readyLine.exec(line) ?? [];
-        if (amqp && nodes.push({ amqp: `amqp://guest:guest@${amqp}`, http: `http://${http}/` }) === nodeCount) {
+        const { amqp, http, number = '1' } = readyLine.exec(line)?.groups ?? {};
+        if (amqp) {
+          // The nodes become ready in any order.
+          nodes[Number(number) - 1] = { amqp: `amqp://guest:guest@${amqp}`, http: `http://${http}/` };
+        }
+        if (nodes.filter(Boolean).length === nodeCount) {
           ready(undefined);
         }
       });
