@@ -2,6 +2,7 @@
 //! killed nodes behind, and because libraries keep state for the whole process.
 
 mod aimed;
+mod seed;
 mod totals;
 
 use std::num::NonZeroUsize;
@@ -13,6 +14,7 @@ use clap::Parser;
 use parking_lot::Mutex;
 use tracing_subscriber::filter::Targets;
 
+use self::seed::Seed;
 use self::totals::Totals;
 use crate::history::{self, Check};
 use crate::plan::Plan;
@@ -22,12 +24,15 @@ use crate::run::{self, Summary};
 /// Run clusters of brokers under faults, each determined by one seed.
 #[derive(Parser)]
 struct Options {
-    /// The first seed
+    /// The first seed, such as 42, or 42.7 for its schedule 7
     #[arg(required_unless_present = "aimed")]
-    first: Option<u64>,
+    first: Option<Seed>,
     /// The number of seeds
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
+    /// Run each seed's plan with this many schedules
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "aimed")]
+    schedules: u32,
     /// Run aimed faults instead of seeds: all, or those of OPERATION[/MESSAGE[/FAULT]]
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["first", "with", "coverage"])]
     aimed: Option<String>,
@@ -80,8 +85,10 @@ pub fn main() -> ExitCode {
     if let Some(chosen) = &options.aimed {
         aimed::run(chosen, &options, &mut totals);
     } else if let Some(first) = options.first {
-        let seeds = (0..options.count).map(|number| first.wrapping_add(number));
-        let seeds = seeds.filter(|seed| is_chosen(*seed, &options));
+        let seeds = (0..options.count)
+            .map(|offset| first.number.wrapping_add(offset))
+            .filter(|number| is_chosen(*number, &options))
+            .flat_map(|number| Seed { number, ..first }.schedules(options.schedules));
         run_all(
             seeds.map(|seed| seed.to_string()),
             &options,
@@ -98,8 +105,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run_here(name: &str, options: &Options) {
-    let (plan, seed) = match (name.parse(), name.parse::<AimedRun>()) {
-        (Ok(seed), _) => (Plan::of(seed), seed),
+    let (plan, seed) = match (name.parse::<Seed>(), name.parse::<AimedRun>()) {
+        (Ok(seed), _) => (Plan::of(seed.number), seed.scheduler_seed()),
         (_, Ok(aimed)) => (aimed.clone().into_plan(), aimed.seed),
         (_, Err(why)) => return println!("{why}"),
     };

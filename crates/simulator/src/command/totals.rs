@@ -65,7 +65,8 @@ impl Totals {
         let Some(summary) = &outcome.summary else {
             return;
         };
-        if options.verbose || options.count == 1 && options.aimed.is_none() {
+        let is_only_seed = options.aimed.is_none() && (options.count, options.schedules) == (1, 1);
+        if options.verbose || is_only_seed {
             println!("{noun} {name}: {summary}");
         }
         self.simulated_ms += summary.simulated_ms;
