@@ -12,7 +12,6 @@ mod scenarios;
 mod work_queues;
 mod zones;
 
-pub(crate) use self::episodes::LINK_DELAY_MS_MAX;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;

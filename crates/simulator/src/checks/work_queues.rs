@@ -10,13 +10,12 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::timeline::{Entry, MessageCopy, Timeline};
 use crate::history::{Check, Step};
-use crate::plan::LINK_DELAY_MS_MAX;
 use crate::queues::{
     DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Queue, scheduled_delay,
 };
 
-/// How much longer than another a delivery may take to reach its client in a healthy cluster.
-const TRANSIT_JITTER: Duration = Duration::from_millis(100);
+/// What the delivery rate allows for late timers.
+const RATE_TOLERANCE: Duration = Duration::from_millis(5);
 /// How long a fault must have lasted for 5 s to pass without a commit. The last commit precedes it.
 const STALLED_AFTER: Duration = Duration::from_secs(4);
 
@@ -34,6 +33,20 @@ pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
 fn deliveries(timeline: &Timeline, queue: Queue) -> impl Iterator<Item = &Entry> {
     let entries = timeline.entries.iter();
     entries.filter(move |own| own.queue == queue && matches!(own.step, Step::Delivered { .. }))
+}
+
+/// Returns what the queue has sent, by time, except on a node that had been replaced as its leader.
+fn sent_by_leaders(timeline: &Timeline, queue: Queue) -> BTreeMap<Duration, &MessageCopy> {
+    let mut sent = BTreeMap::new();
+    let copies = timeline.queues.copies();
+    for copy in copies.filter(|copy| copy.queue.queue == queue) {
+        for seen in copy.dispatches() {
+            if !timeline.is_deposed(seen.node, queue, seen.at) {
+                sent.insert(seen.at, copy);
+            }
+        }
+    }
+    sent
 }
 
 fn check_scheduled(timeline: &Timeline, violations: &mut Vec<Violation>) {
@@ -86,17 +99,8 @@ fn check_no_return(
     check: Check,
     violations: &mut Vec<Violation>,
 ) {
-    let mut sent = BTreeMap::new();
-    let copies = timeline.queues.copies();
-    for copy in copies.filter(|copy| copy.queue.queue == queue) {
-        for seen in copy.dispatches() {
-            if !timeline.is_deposed(seen.node, queue, seen.at) {
-                sent.insert(seen.at, copy);
-            }
-        }
-    }
     let mut newest: BTreeMap<u64, &MessageCopy> = BTreeMap::new();
-    for (at, copy) in sent {
+    for (at, copy) in sent_by_leaders(timeline, queue) {
         let key = copy.message % GROUP_COUNT;
         if let Some(newer) = newest.get(&key).filter(|own| own.arrived > copy.arrived) {
             let text = format!("was sent after the newer m{} with its key", newer.message);
@@ -149,23 +153,19 @@ fn check_in_progress(
     }
 }
 
-/// Judges each period that begins with a delivery which no fault can have delayed.
+/// "In any time *t* there are at most burst + rate × (*t* + 5 ms) ÷ period deliveries"
+/// (`docs/reference/work-queues.md`). They count when a leader sends them, because a slow link can
+/// bring them closer together.
 fn check_rate(timeline: &Timeline, violations: &mut Vec<Violation>) {
-    let all = Vec::from_iter(deliveries(timeline, Queue::Throttled));
-    for (at, first) in all.iter().enumerate() {
-        let sent_after = first
-            .at
-            .saturating_sub(TRANSIT_JITTER + Duration::from_millis(LINK_DELAY_MS_MAX));
-        if timeline.is_touched(Queue::Throttled, sent_after..first.at) {
-            continue;
-        }
-        let exceeds = |(count, last): &(u32, &&Entry)| {
-            let seconds = (last.at - first.at + TRANSIT_JITTER).as_secs_f64();
+    let sent = Vec::from_iter(sent_by_leaders(timeline, Queue::Throttled));
+    for (place, (first, _)) in sent.iter().enumerate() {
+        let exceeds = |(count, (last, _)): &(u32, &(Duration, _))| {
+            let seconds = (*last - *first + RATE_TOLERANCE).as_secs_f64();
             f64::from(*count) > f64::from(DELIVERY_BURST) + f64::from(DELIVERY_RATE) * seconds
         };
-        if let Some((count, last)) = (1..).zip(&all[at..]).find(exceeds) {
-            let text = format!("was delivery {count} within {:?}", last.at - first.at);
-            return violations.push(Violation::of_message(Check::DeliveryRate, last, &text));
+        if let Some((count, (last, copy))) = (1..).zip(&sent[place..]).find(exceeds) {
+            let text = format!("was delivery {count} within {:?}", *last - *first);
+            return violations.push(Violation::of_copy(Check::DeliveryRate, *last, copy, &text));
         }
     }
 }

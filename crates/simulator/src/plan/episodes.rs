@@ -10,7 +10,7 @@ use super::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Target};
 use crate::environment::network::LinkFault;
 
 /// The longest delay of a link. It also holds for what is in transit when the fault ends.
-pub(crate) const LINK_DELAY_MS_MAX: u64 = 600;
+const LINK_DELAY_MS_MAX: u64 = 600;
 /// The only jump for a pipeline that uses the clock. After a longer one, its messages could be due
 /// only when the run is over.
 const SHORT_CLOCK_JUMP_MS: i64 = 3_000;

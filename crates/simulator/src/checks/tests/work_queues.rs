@@ -1,8 +1,8 @@
-//! The rules for replaced messages and for groups. The messages 1 and 4 have the same key.
+//! The rules for replaced messages, groups and the delivery rate. The messages 1 and 4 have the same key.
 
 use broker_core::queue::RemovalReason::{self, Refused, Replaced};
 
-use super::{History, judge};
+use super::{FIRST, History, judge};
 use crate::history::CopyStep::{Arrived, Dispatched};
 use crate::history::Step::{Acked, Requeued};
 use crate::history::{Check, Event, Place};
@@ -66,4 +66,19 @@ fn a_replicated_group_repeats_only_its_last_message() {
     repeated(acked().led_by(1).fault(1).wait(5_000), 1).violates(&[]);
     let standalone = Event::Placed(Queue::Grouped, Place::Node(1));
     repeated(acked().then(standalone), 1).violates(&[]);
+}
+
+#[test]
+fn the_delivery_rate_counts_when_the_leader_sends() {
+    let messages = 1..=4;
+    let sent_every = |ms| {
+        let stored = (messages.clone()).fold(History::of(Queue::Throttled), History::stored);
+        (messages.clone()).fold(stored, |own, id| own.copy_step(id, Dispatched).wait(ms))
+    };
+    let received_every = |ms, sent| {
+        let receive = |own: History, id| own.steps(2, id, &[FIRST, Acked]).wait(ms);
+        messages.clone().fold(sent, receive)
+    };
+    received_every(0, sent_every(100)).violates(&[]);
+    received_every(100, sent_every(50)).violates(&[Check::DeliveryRate]);
 }
