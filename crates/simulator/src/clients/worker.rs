@@ -20,6 +20,35 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a worker waits before it publishes a refused message again.
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 
+/// Returns whether the worker must be able to process all that it holds within the consumer timeout.
+///
+/// With the action `return`, a "late ack is ignored, so allow enough time to process all prefetched
+/// messages" (`docs/using/quorum-queues.md`). Workers disregard that until the queues have to drain.
+fn must_keep_up(workload: &Workload, queue: Queue) -> bool {
+    let pipeline = workload.plan.pipeline.as_ref();
+    let stage = pipeline.and_then(|pipeline| pipeline.stage(queue));
+    stage.is_some_and(|stage| stage.has(Setting::TimeoutReturn)) && workload.is_finishing()
+}
+
+async fn subscribe(
+    connection: &mut Connection,
+    workload: &Workload,
+    queue: Queue,
+) -> Result<(), Refusal> {
+    let prefetch = if must_keep_up(workload, queue) {
+        1
+    } else {
+        PREFETCH
+    };
+    consumer::subscribe(connection, queue, prefetch).await
+}
+
+/// Returns whether a worker should reconnect, because it has more deliveries than its prefetch and so
+/// has let some time out.
+fn has_fallen_behind(workload: &Workload, queue: Queue, deliveries: usize) -> bool {
+    deliveries > PREFETCH && must_keep_up(workload, queue)
+}
+
 /// Publishes each delivery and acks it in one transaction.
 pub(super) async fn commit_each(
     connection: &mut Connection,
@@ -27,9 +56,13 @@ pub(super) async fn commit_each(
     queue: Queue,
 ) -> Result<(), Refusal> {
     connection.tx_select().await?;
-    consumer::subscribe(connection, queue, PREFETCH).await?;
+    subscribe(connection, workload, queue).await?;
     while !connection.received(|own| own.is_cancelled) {
-        for (tag, message) in connection.received(|own| std::mem::take(&mut own.deliveries)) {
+        let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
+        if has_fallen_behind(workload, queue, deliveries.len()) {
+            break;
+        }
+        for (tag, message) in deliveries {
             connection
                 .publish(message, body_bytes(workload), None)
                 .await?;
@@ -76,9 +109,13 @@ pub(super) async fn confirm_then_ack(
 ) -> Result<(), Refusal> {
     let (_, target) = pipeline.after(queue).expect("a hop has a next stage");
     connection.confirm_select().await?;
-    consumer::subscribe(connection, queue, PREFETCH).await?;
+    subscribe(connection, workload, queue).await?;
     while !connection.received(|own| own.is_cancelled) {
-        for (tag, message) in connection.received(|own| std::mem::take(&mut own.deliveries)) {
+        let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
+        if has_fallen_behind(workload, queue, deliveries.len()) {
+            break;
+        }
+        for (tag, message) in deliveries {
             loop {
                 connection
                     .publish(message, body_bytes(workload), None)
