@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use integration_tests::connection::TIMEOUT;
 use integration_tests::http::Http;
 use integration_tests::{Publication, QueueSpec, expect_soon};
 use serde_json::json;
@@ -51,6 +52,32 @@ fn a_member_that_is_removed_and_added_again_catches_up() {
         Some(&json!({"node": "nobody"})),
     );
     assert_eq!(refused.status, 400);
+}
+
+#[test]
+fn a_member_that_the_majority_needs_is_removed_only_when_the_stopped_one_is_back() {
+    let mut cluster = TestCluster::start();
+    declare_all(&cluster.channel(1));
+    cluster.expect_voters(queues().into_iter());
+    cluster.move_leader("cluster.0", 1, 1);
+    cluster.kill(3);
+    // The removal fails after as long as a request may usually take.
+    let http = cluster.http(1).with_timeout(2 * TIMEOUT);
+    let publisher = cluster.channel(2);
+    let path = "/api/queues/quorum/%2F/cluster.0/replicas/delete";
+    let second = json!({"node": name_of(2)});
+    let refused = http.send("DELETE", path, Some(&second));
+    let reason = refused.body["reason"].as_str().unwrap_or_default();
+    assert!(reason.contains("majority of the remaining"), "{reason}");
+    publisher.confirm_select();
+    assert!(publisher.publish_confirmed(&Publication::to_queue("cluster.0", "meanwhile")));
+    assert_eq!(members(&http, "cluster.0").len(), 3);
+
+    cluster.restart(&[3]);
+    http.ok("DELETE", path, Some(&second));
+    let two: BTreeSet<String> = [1, 3].map(name_of).into();
+    expect_soon("the members", &two, || members(&http, "cluster.0"));
+    publisher.expect_ready("cluster.0", 1);
 }
 
 #[test]

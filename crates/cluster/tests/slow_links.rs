@@ -453,6 +453,60 @@ async fn a_leader_does_not_transfer_while_too_few_members_could_vote() {
     .await;
 }
 
+/// Asks for the removal of the second member while the third cannot help to commit. The first two
+/// must keep committing, and the removal must succeed after `recover`.
+async fn expect_removal_only_after(group: &[Arc<RaftGroup<Member>>], recover: impl FnOnce()) {
+    let remove = || group[0].change_members(MemberChange::Remove(NODES[1]));
+    for _ in 0..20 {
+        remove().unwrap();
+        sleep(Duration::from_secs(1)).await;
+        replicate(&group[..2], 0).await;
+    }
+    assert_eq!(group[0].status().members, NODES);
+
+    recover();
+    until("the member is removed", || remove().is_err()).await;
+    replicate(&[group[0].clone(), group[2].clone()], 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_not_removed_while_it_replaces_a_stopped_one_in_the_majority() {
+    let cuts = Arc::<Cuts>::default();
+    let group = open_group(&connect_nodes_with(&cuts), LogStreamId(1)).await;
+    // The stopped member has the whole log.
+    replicate(&group, 0).await;
+    cuts.stop(NODES[2]);
+    expect_removal_only_after(&group, || {
+        cuts.heal();
+        *cuts.stopped.lock() = None;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_not_removed_while_it_replaces_a_lagging_one_in_the_majority() {
+    let disks: [Arc<StallingDisk>; 3] = Default::default();
+    let group = open_group_on(&connect_nodes(), LogStreamId(1), &disks).await;
+    replicate(&group, 0).await;
+    disks[2].stall();
+    replicate(&group[..2], 0).await;
+    expect_removal_only_after(&group, || disks[2].resume()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_member_is_removed() {
+    let cuts = Arc::<Cuts>::default();
+    let group = open_group(&connect_nodes_with(&cuts), LogStreamId(1)).await;
+    cuts.stop(NODES[2]);
+    let removal = MemberChange::Remove(NODES[2]);
+    group[0].change_members(removal).unwrap();
+    until("the member is removed", || {
+        group[0].status().members == NODES[..2]
+    })
+    .await;
+    replicate(&group[..2], 0).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_repeated_permit_starts_only_one_election() {
     let nodes = connect_nodes();

@@ -57,7 +57,7 @@ pub enum ReplicaChangeError {
     #[error(transparent)]
     Metadata(#[from] Refusal),
     /// The change did not complete in time. It may still complete later.
-    #[error("the change did not complete within {} s; it continues in the background while a new member catches up", CHANGE_TIME_MAX.as_secs())]
+    #[error("the change did not complete within {} s; it continues in the background while a new member catches up. Repeat a removal when a majority of the remaining members is running and up to date", CHANGE_TIME_MAX.as_secs())]
     TimedOut,
 }
 
@@ -105,7 +105,8 @@ impl Broker {
             .await
     }
 
-    /// Removes a node from a replica group, whether or not the node is running.
+    /// Removes a node from a replica group, whether or not the node is running. A majority of the
+    /// remaining members must be, or the removal times out without effect on the members.
     ///
     /// # Errors
     /// The change is refused or times out.

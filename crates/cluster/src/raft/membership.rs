@@ -1,7 +1,9 @@
 //! Membership changes, which the leader makes one at a time.
 //!
 //! A new member is added as a learner and becomes a voter only once it has caught up. Otherwise the
-//! group might be unable to commit anything until then.
+//! group might be unable to commit anything until then. For the same reason, a voter is removed only
+//! once a majority of the remaining ones responds and has caught up. Without that majority, the change
+//! could not even be undone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,12 +14,15 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode, EntryPayload, Precondition};
 use tokio::time::{Instant, sleep};
 
+use super::quorum::is_majority;
 use super::replica::{self, Replica};
 use super::types::{Membership, Raft};
 use crate::group::NodeId;
 
 /// How long a new member may take to catch up before the change is given up.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3_600);
+/// How long a removal waits for the remaining voters. It is short, because no other change starts meanwhile.
+const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(2);
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 
 /// Returns the target of a joint consensus. A new leader completes one that an earlier leader began
@@ -193,6 +198,9 @@ impl MemberChanges {
                 return Err(format!("node {node} did not catch up with the leader"));
             }
         }
+        if !members.is_superset(&self.replica.members()) && unfinished_change(raft).is_none() {
+            self.await_majority(&members).await?;
+        }
         self.check_change(raft, &members).await?;
         enter_joint_consensus(raft, &members).await?;
         change(ChangeMembers::ReplaceAllVoters(members)).await
@@ -212,6 +220,27 @@ impl MemberChanges {
         // Going from one joint consensus to another could remove this node halfway.
         if sets.len() > 1 && sets.last() != Some(members) {
             return Err("an earlier change is not finished yet".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Waits until a majority of these voters responds and has the entries that are committed now. The
+    /// members that have committed them qualify at once, however slow they are.
+    async fn await_majority(&self, voters: &BTreeSet<u64>) -> Result<(), String> {
+        let (replica, committed) = (&self.replica, self.replica.log.commit_index());
+        let is_ready = |node: &u64| {
+            let node = NodeId(*node);
+            let matched = replica.matched(node).map_or(0, |id| id.index + 1);
+            node == replica.node() || matched >= committed && replica.links.is_responsive(node)
+        };
+        let end = Instant::now() + MAJORITY_WAIT_MAX;
+        while !is_majority(voters, is_ready) {
+            if Instant::now() >= end {
+                return Err(format!(
+                    "too few of the remaining members {voters:?} are running and up to date"
+                ));
+            }
+            sleep(CATCH_UP_POLL).await;
         }
         Ok(())
     }
