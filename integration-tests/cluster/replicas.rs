@@ -74,7 +74,8 @@ fn a_member_that_the_majority_needs_is_removed_only_when_the_stopped_one_is_back
     assert_eq!(members(&http, "cluster.0").len(), 3);
 
     cluster.restart(&[3]);
-    http.ok("DELETE", path, Some(&second));
+    // The leader's last attempt may still succeed, and then this is refused.
+    http.send("DELETE", path, Some(&second));
     let two: BTreeSet<String> = [1, 3].map(name_of).into();
     expect_soon("the members", &two, || members(&http, "cluster.0"));
     publisher.expect_ready("cluster.0", 1);
