@@ -106,7 +106,7 @@ impl Broker {
     }
 
     /// Removes a node from a replica group, whether or not the node is running. A majority of the
-    /// remaining members must be, or the removal times out without effect on the members.
+    /// remaining members must be, or the removal times out.
     ///
     /// # Errors
     /// The change is refused or times out.
