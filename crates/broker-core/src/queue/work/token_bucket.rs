@@ -5,7 +5,9 @@ use crate::work_queue::DeliveryRate;
 
 /// While a message waits for a token, the bucket keeps filling for this long beyond its burst, by
 /// less than one token. Otherwise the lateness of each timer would lower the rate.
-const TIMER_LATENESS_MS: u128 = 5;
+///
+/// The manual allows 5 ms, of which rounding the clock down can take one.
+const TIMER_LATENESS_MS: u128 = 4;
 
 /// A smaller change of the clock's offset may be an error of reading it.
 const CLOCK_JUMP_MS_MIN: u64 = 20;
@@ -114,6 +116,27 @@ fn capacity(rate: DeliveryRate) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_timer_gains_at_most_5_ms_although_the_clock_is_rounded_down() {
+        let rate = DeliveryRate {
+            deliveries: 10,
+            period_ms: 1_000,
+            burst: 1,
+        };
+        let mut bucket = TokenBucket::new(rate, Timestamp(0));
+        bucket.take();
+        bucket.set_awaited(true);
+        let late_us = 500_999;
+        bucket.refill(Timestamp(late_us / 1_000));
+        bucket.take();
+        bucket.set_awaited(true);
+        let next_us = bucket.awaited_at().unwrap().0 * 1_000;
+        assert!(
+            (95_000..100_000).contains(&(next_us - late_us)),
+            "{next_us}"
+        );
+    }
 
     #[test]
     fn setting_the_clock_does_not_change_the_rate() {
