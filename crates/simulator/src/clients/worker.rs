@@ -20,33 +20,27 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a worker waits before it publishes a refused message again.
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 
-/// Returns whether the worker must be able to process all that it holds within the consumer timeout.
+/// Takes the deliveries that the worker processes next.
 ///
 /// With the action `return`, a "late ack is ignored, so allow enough time to process all prefetched
 /// messages" (`docs/using/quorum-queues.md`). Workers disregard that until the queues have to drain.
-fn must_keep_up(workload: &Workload, queue: Queue) -> bool {
-    let pipeline = workload.plan.pipeline.as_ref();
-    let stage = pipeline.and_then(|pipeline| pipeline.stage(queue));
-    stage.is_some_and(|stage| stage.has(Setting::TimeoutReturn)) && workload.is_finishing()
-}
-
-async fn subscribe(
+/// From then on, one that has more deliveries than its prefetch, and so has let some time out, skips
+/// to the newest. The others time out too, whereas a close would count them as delivered.
+fn take_deliveries(
     connection: &mut Connection,
     workload: &Workload,
     queue: Queue,
-) -> Result<(), Refusal> {
-    let prefetch = if must_keep_up(workload, queue) {
-        1
-    } else {
-        PREFETCH
-    };
-    consumer::subscribe(connection, queue, prefetch).await
-}
-
-/// Returns whether a worker should reconnect, because it has more deliveries than its prefetch and so
-/// has let some time out.
-fn has_fallen_behind(workload: &Workload, queue: Queue, deliveries: usize) -> bool {
-    deliveries > PREFETCH && must_keep_up(workload, queue)
+) -> Vec<(u64, MessageId)> {
+    let mut deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
+    let pipeline = workload.plan.pipeline.as_ref();
+    let stage = pipeline.and_then(|pipeline| pipeline.stage(queue));
+    let must_catch_up = deliveries.len() > PREFETCH
+        && stage.is_some_and(|stage| stage.has(Setting::TimeoutReturn))
+        && workload.is_finishing();
+    if must_catch_up {
+        deliveries.drain(..deliveries.len() - 1);
+    }
+    deliveries
 }
 
 /// Publishes each delivery and acks it in one transaction.
@@ -56,13 +50,9 @@ pub(super) async fn commit_each(
     queue: Queue,
 ) -> Result<(), Refusal> {
     connection.tx_select().await?;
-    subscribe(connection, workload, queue).await?;
+    consumer::subscribe(connection, queue, PREFETCH).await?;
     while !connection.received(|own| own.is_cancelled) {
-        let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
-        if has_fallen_behind(workload, queue, deliveries.len()) {
-            break;
-        }
-        for (tag, message) in deliveries {
+        for (tag, message) in take_deliveries(connection, workload, queue) {
             connection
                 .publish(message, body_bytes(workload), None)
                 .await?;
@@ -109,13 +99,9 @@ pub(super) async fn confirm_then_ack(
 ) -> Result<(), Refusal> {
     let (_, target) = pipeline.after(queue).expect("a hop has a next stage");
     connection.confirm_select().await?;
-    subscribe(connection, workload, queue).await?;
+    consumer::subscribe(connection, queue, PREFETCH).await?;
     while !connection.received(|own| own.is_cancelled) {
-        let deliveries = connection.received(|own| std::mem::take(&mut own.deliveries));
-        if has_fallen_behind(workload, queue, deliveries.len()) {
-            break;
-        }
-        for (tag, message) in deliveries {
+        for (tag, message) in take_deliveries(connection, workload, queue) {
             loop {
                 connection
                     .publish(message, body_bytes(workload), None)
