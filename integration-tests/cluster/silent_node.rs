@@ -403,6 +403,29 @@ fn a_crash_and_a_stop_end_the_epoch_without_the_node_timeout() {
 }
 
 #[test]
+fn a_publish_that_is_given_up_fails_even_if_its_durable_queue_was_deleted() {
+    let mut cluster = TestCluster::of_nodes(NODES, &[ONE_GROUP]);
+    let observer = declare(&cluster, 1, &QueueSpec::transient("routed"));
+    declare(&cluster, SILENT, &QueueSpec::durable("durable"));
+    declare(&cluster, SILENT, &QueueSpec::transient("transient"));
+    let (to_durable, to_transient) = (cluster.channel(1), cluster.channel(1));
+
+    cluster.node(SILENT).pause();
+    for (publisher, queue) in [(&to_durable, "durable"), (&to_transient, "transient")] {
+        publisher.put(queue, "waiting");
+        // This one arrives only after the first has been routed.
+        publisher.put("routed", queue);
+        observer.ack(&observer.get_soon("routed"));
+        observer.delete(queue);
+    }
+    cluster.kill(SILENT);
+
+    let close = to_durable.expect_close();
+    assert_eq!(close.code, 541, "{close:?}");
+    to_transient.close();
+}
+
+#[test]
 fn a_node_without_a_majority_closes_the_connections_that_it_cannot_serve() {
     let cluster = TestCluster::of_nodes(NODES, &[ONE_GROUP, SHORT_NODE_TIMEOUT]);
     let queues = [

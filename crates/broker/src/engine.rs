@@ -125,7 +125,12 @@ pub(crate) struct Engine {
     pub(crate) connection_rates: ConnectionRates,
     pub(crate) publish_rates: PublishRates,
     pub(crate) maintenance: Maintenance,
+    /// The queues that were deleted with `if-empty`, or while this node was cut off. A message in
+    /// flight arrived too late to prevent that, so it must not be confirmed as stored.
     pub(crate) tombstones: Tombstones,
+    /// The deleted classic queues of other nodes that would have outlived their node and its clients.
+    /// A message that is given up on its way to one is lost.
+    pub(crate) remote_tombstones: Tombstones,
     pub(crate) unleased: Unleased,
     /// When a limit at which a replicated queue refuses messages was last changed.
     pub(crate) rejecting_limit_changed_at: parking_lot::Mutex<Option<std::time::Instant>>,
@@ -180,6 +185,7 @@ impl Engine {
             publish_rates: PublishRates::default(),
             maintenance: Maintenance::default(),
             tombstones: Tombstones::default(),
+            remote_tombstones: Tombstones::default(),
             unleased: Unleased::default(),
             rejecting_limit_changed_at: Default::default(),
             journal_index: JournalIndex::default(),

@@ -316,6 +316,11 @@ impl Queue {
         matches!(self.role, QueueRole::DelayStore(..))
     }
 
+    /// The deletion of such a queue is no reason to close the channel of a publisher.
+    pub(crate) fn ends_with_its_clients(&self) -> bool {
+        self.is_exclusive || self.auto_delete
+    }
+
     /// Returns the store that holds the queue's data on disk.
     pub(crate) fn store(&self) -> StoreId {
         StoreId(self.id.0)

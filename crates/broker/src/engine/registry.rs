@@ -123,15 +123,23 @@ impl Engine {
         self.known_queues_below.fetch_max(number, Ordering::AcqRel);
     }
 
+    fn add_tombstones(&self, queue: &Queue) {
+        if queue.with_state_unloaded(|state| state.is_deleting_if_empty()) == Some(true) {
+            self.tombstones.add(queue.id);
+        }
+        let is_remote = matches!(queue.driver, QueueDriver::Remote(_));
+        if is_remote && queue.is_durable && !queue.ends_with_its_clients() {
+            self.remote_tombstones.add(queue.id);
+        }
+    }
+
     pub(crate) fn remove_queue(&self, id: QueueId) {
         if self.may_have_unsaved_messages(id) {
             return;
         }
         // This comes first, because a message that finds neither queue nor tombstone is confirmed.
-        if let Some(queue) = self.context.queue(id)
-            && queue.with_state_unloaded(|state| state.is_deleting_if_empty()) == Some(true)
-        {
-            self.tombstones.add(id);
+        if let Some(queue) = self.context.queue(id) {
+            self.add_tombstones(&queue);
         }
         let Some(queue) = self.context.queues.remove(id) else {
             return;

@@ -153,8 +153,7 @@ pub(crate) fn complete_for_deleted_queue(
     queue: &Queue,
     parked: Vec<ParkedPublish>,
 ) {
-    // A queue that ends with its own clients is no reason to close the channel of a publisher.
-    let is_loss = !queue.is_exclusive && !queue.auto_delete;
+    let is_loss = !queue.ends_with_its_clients();
     let mut returned_bytes = 0;
     for parked in &parked {
         if let ParkedContent::Message {

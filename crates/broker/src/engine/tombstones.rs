@@ -1,8 +1,6 @@
-//! Remembers the queues that were recently deleted with `if-empty`, or while this node was cut off.
+//! Remembers recently deleted queues, so that the messages in flight to them can be rejected.
 //!
-//! A message that was in flight to such a queue is rejected. It arrived too late to prevent the
-//! deletion, so it must not be confirmed as stored. A queue gets its tombstone before it leaves the
-//! queue map, so that every message finds one of the two.
+//! A queue gets its tombstone before it leaves the queue map, so that every message finds one of the two.
 
 use std::collections::{BTreeSet, VecDeque};
 

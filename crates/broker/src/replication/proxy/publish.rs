@@ -213,8 +213,10 @@ impl Proxy {
         completions: &[Completion],
     ) {
         on_remote_batch_completed(&replication.engine, payload);
-        // Without a lease, this node may be the one that is cut off.
-        let has_stopped = replication.is_refusing(node) && replication.lease.is_up_to_date();
+        // This node may be the one that is cut off, or may have its lease back before all its links.
+        let has_stopped = replication.is_refusing(node)
+            && replication.lease.is_up_to_date()
+            && !replication.lease.was_cut_off_recently();
         let is_gone = replication.has_epochs()
             && (has_restarted || has_stopped || replication.epoch_of(node).has_ended);
         let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
@@ -228,10 +230,11 @@ impl Proxy {
         let mut answer = Vec::new();
         for (position, (targets, is_plain)) in (0..).zip(publishes.zip(are_plain)) {
             let mut is_lost = !is_gone;
-            for queue in targets
-                .iter()
-                .filter_map(|id| replication.context().queue(QueueId(id)))
-            {
+            for id in targets.iter().map(QueueId) {
+                let Some(queue) = replication.context().queue(id) else {
+                    is_lost |= replication.engine.remote_tombstones.contains(id);
+                    continue;
+                };
                 is_lost |= queue.is_durable;
                 if is_plain {
                     queue.count_outside_balance(
