@@ -494,6 +494,26 @@ async fn a_member_is_not_removed_while_it_replaces_a_lagging_one_in_the_majority
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_is_always_behind_does_not_prevent_a_repeated_removal() {
+    let disks: [Arc<StallingDisk>; 3] = Default::default();
+    let group = open_group_on(&connect_nodes(), LogStreamId(1), &disks).await;
+    replicate(&group, 0).await;
+    // Each attempt begins with a new entry, which the third member stores only 3 s later.
+    for _ in 0..2 {
+        disks[2].stall();
+        replicate(&group[..2], 0).await;
+        let removal = MemberChange::Remove(NODES[1]);
+        group[0].change_members(removal).unwrap();
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(group[0].status().members, NODES);
+        disks[2].resume();
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(group[0].status().members, [NODES[0], NODES[2]]);
+    replicate(&[group[0].clone(), group[2].clone()], 0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stopped_member_is_removed() {
     let cuts = Arc::<Cuts>::default();
     let group = open_group(&connect_nodes_with(&cuts), LogStreamId(1)).await;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode, EntryPayload, Precondition};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::quorum::is_majority;
@@ -23,6 +24,8 @@ use crate::group::NodeId;
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3_600);
 /// How long a removal waits for the remaining voters. It is short, because no other change starts meanwhile.
 const MAJORITY_WAIT_MAX: Duration = Duration::from_secs(2);
+/// An attempt within this time of one that has failed counts as its repetition.
+const REPETITION_WITHIN: Duration = Duration::from_secs(60);
 const CATCH_UP_POLL: Duration = Duration::from_millis(10);
 
 /// Returns the target of a joint consensus. A new leader completes one that an earlier leader began
@@ -69,6 +72,8 @@ pub(super) struct MemberChanges {
     /// Whether a removal was requested during that change. It aborts the wait for a new member to
     /// catch up.
     removal_waits: AtomicBool,
+    /// The commit index that running voters had not reached when a removal last gave up, and that time.
+    missed_index: Mutex<Option<(u64, Instant)>>,
 }
 
 impl MemberChanges {
@@ -77,6 +82,7 @@ impl MemberChanges {
             replica,
             in_progress: AtomicBool::new(false),
             removal_waits: AtomicBool::new(false),
+            missed_index: Mutex::new(None),
         }
     }
 
@@ -226,16 +232,28 @@ impl MemberChanges {
 
     /// Waits until a majority of these voters responds and has the entries that are committed now. The
     /// members that have committed them qualify at once, however slow they are.
+    ///
+    /// A repetition waits only for the entries of the first attempt. A running voter that is always a few
+    /// seconds behind would otherwise prevent the removal for as long as the group is busy.
     async fn await_majority(&self, voters: &BTreeSet<u64>) -> Result<(), String> {
-        let (replica, committed) = (&self.replica, self.replica.log.commit_index());
+        let replica = &self.replica;
+        let missed = self.missed_index.lock().take();
+        let committed = match missed {
+            Some((index, at)) if at.elapsed() < REPETITION_WITHIN => index,
+            _ => replica.log.commit_index(),
+        };
+        let is_running =
+            |node: &u64| *node == replica.node().0 || replica.links.is_responsive(NodeId(*node));
         let is_ready = |node: &u64| {
-            let node = NodeId(*node);
-            let matched = replica.matched(node).map_or(0, |id| id.index + 1);
-            node == replica.node() || matched >= committed && replica.links.is_responsive(node)
+            let matched = replica.matched(NodeId(*node)).map_or(0, |id| id.index + 1);
+            is_running(node) && (*node == replica.node().0 || matched >= committed)
         };
         let end = Instant::now() + MAJORITY_WAIT_MAX;
         while !is_majority(voters, is_ready) {
             if Instant::now() >= end {
+                // A voter that is down falls further behind, and must catch up with all of that.
+                *self.missed_index.lock() =
+                    is_majority(voters, is_running).then_some((committed, end));
                 return Err(format!(
                     "too few of the remaining members {voters:?} are running and up to date"
                 ));
