@@ -1,4 +1,4 @@
-//! Every public item of release 0.3.0. If this file does not compile, a change breaks programs that
+//! Every public item of release 0.4.0. If this file does not compile, a change breaks programs that
 //! use the library: correct the change, not this file. `crates/README.md` has the rules.
 //!
 //! The hidden module `risk_checks` is not part of the API.
@@ -83,6 +83,11 @@ functions! {
         fn send(this: &Client, method: &str, path: &str, body: Option<&Value>)
             -> Result<Answered, ClientError>;
     }
+    ExplainedSettings {
+        fn new(
+            effective: QueueSettings, ignored: Vec<IgnoredSetting>, other_policies: Vec<OtherPolicy>
+        ) -> ExplainedSettings;
+    }
     FederationLink {
         fn list_path(vhost: Option<&str>) -> String;
         fn down_path(vhost: Option<&str>) -> String;
@@ -91,17 +96,41 @@ functions! {
     FilesStatus {
         fn is_good(this: &FilesStatus) -> bool;
     }
+    FoundMessage {
+        fn new(state: &str, text: String, details: QueuedMessage) -> FoundMessage;
+    }
     Health {
         fn ok() -> Health;
         fn failed(reason: impl Into<String>) -> Health;
+    }
+    IgnoredSetting {
+        fn new(setting: QueueSetting, reason: String) -> IgnoredSetting;
+    }
+    MoveOutcome {
+        fn add_reason(this: &mut MoveOutcome, reason: &str);
     }
     OperatorKey {
         fn generate() -> OperatorKey;
         fn write(this: &OperatorKey, path: &Path) -> io::Result<()>;
         fn write_with_urls(this: &OperatorKey, path: &Path, urls: &[String]) -> io::Result<()>;
     }
+    OtherPolicy {
+        fn new(kind: String, name: String, reason: String) -> OtherPolicy;
+    }
+    PolicyPlanWithConsequences {
+        fn new(plan: PolicyPlan, consequence_count: usize, consequences: Vec<Consequence>)
+            -> PolicyPlanWithConsequences;
+    }
     Problem {
         fn is_critical(this: &Problem) -> bool;
+    }
+    QueueDiagnosis {
+        fn new(summary: QueueWhyWithBalance) -> QueueDiagnosis;
+    }
+    SearchReport {
+        fn results(this: &SearchReport) -> usize;
+        fn append(this: &mut SearchReport, step: SearchReport);
+        fn add_gap(this: &mut SearchReport, kind: &str, text: String, name: String);
     }
     Shovel {
         fn list_path(vhost: Option<&str>) -> String;
@@ -664,4 +693,55 @@ structs! {
 structs! {
     [Plain + DeserializeOwned + Serialize]
     OperatorKey { ports: Vec<u16>, key: String }
+}
+
+structs! {
+    non_exhaustive [Json]
+    ExplainedSettings {
+        effective: QueueSettings, ignored: Vec<IgnoredSetting>, other_policies: Vec<OtherPolicy>,
+    }
+    FoundMessage {
+        object: String, name: String, state: String, text: String, client: Option<String>,
+        details: QueuedMessage,
+    }
+    IgnoredSetting { setting: QueueSetting, reason: String }
+    PolicyPlanWithConsequences {
+        plan: PolicyPlan, consequence_count: usize, consequences: Vec<Consequence>,
+    }
+    QueueDiagnosis {
+        summary: QueueWhyWithBalance, counted_since_ms: Option<u64>, wait_times: Option<WaitTimes>,
+        publishers: Vec<QueuePublisher>, publishers_since_ms: Option<u64>,
+    }
+}
+
+structs! {
+    non_exhaustive [Json + Default]
+    Consequence {
+        kind: String, vhost: String, name: String, text: String, is_loss: bool, is_accepted: bool,
+        accept_loss: Option<Value>,
+    }
+    SearchReport {
+        messages: Vec<FoundMessage>, removals: Vec<FoundRemoval>, removals_since: Option<u64>,
+        not_covered: Vec<SearchGap>, messages_examined: u64, queues_done: u64, queues_total: u64,
+        time: u64, cursor: Option<String>,
+    }
+}
+
+structs! {
+    non_exhaustive [Json + Default + Eq]
+    FoundRemoval {
+        object: String, name: String, certain: bool, time: u64, messages: u64, reason: String,
+        text: String, rule: Option<String>, client: Option<String>, message_id: Option<String>,
+        correlation_id: Option<String>, routing_key: Option<String>, destinations: Vec<String>,
+    }
+    MoveOutcome { report: MoveReport, reasons: Vec<String> }
+    QueuePublisher { user: String, client: String, messages: u64, last_at_ms: u64 }
+    WaitBucket { up_to_ms: Option<u64>, messages: u64 }
+    WaitTimes { messages: u64, total_ms: u64, buckets: Vec<WaitBucket> }
+}
+
+structs! {
+    non_exhaustive [Json + Eq]
+    OtherPolicy { kind: String, name: String, reason: String }
+    SearchGap { kind: String, text: String, count: u64, names: Vec<String> }
 }
