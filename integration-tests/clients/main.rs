@@ -1,5 +1,5 @@
 //! Tests with unmodified client libraries: Python and Node.js as scripts, and Rust ones directly.
-//! `integration-tests/run` installs the scripts' packages.
+//! `integration-tests/run --only setup` installs the scripts' packages.
 
 mod alarms;
 mod amqprs_flow;

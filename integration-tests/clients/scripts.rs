@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use integration_tests::{BrokerProcess, TestContext, own_broker};
+use integration_tests::{BrokerProcess, TestContext, own_broker, print_note};
 
 use crate::alarms::repeat_until_all_seen;
 
@@ -17,13 +17,23 @@ fn package() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Returns the path of a tool that `integration-tests/run --only setup` installs.
-#[track_caller]
+const PYTHON: &str = "venv/bin/python";
+const NODE_MODULES: &str = "node_modules";
+
+/// Returns the path of a tool that `integration-tests/run` installs.
 pub(crate) fn tool(path: &str) -> PathBuf {
-    let tool = package().join(".tools").join(path);
-    let hint = "run `integration-tests/run --only setup` first";
-    assert!(tool.exists(), "{} is missing: {hint}", tool.display());
-    tool
+    package().join(".tools").join(path)
+}
+
+/// Runs a test that needs this tool, or prints `SKIPPED` if it is not installed.
+fn with_tool(path: &str, test: impl FnOnce()) {
+    if tool(path).exists() {
+        test();
+    } else {
+        print_note(&format!(
+            "SKIPPED: a client that needs .tools/{path}; run `integration-tests/run --only setup`"
+        ));
+    }
 }
 
 /// Runs a command against the shared broker; it must end with success.
@@ -70,7 +80,7 @@ fn run_against(address: SocketAddr, command: &mut Command) {
 
 #[track_caller]
 fn pika_command(script: &str) -> Command {
-    let mut command = Command::new(tool("venv/bin/python"));
+    let mut command = Command::new(tool(PYTHON));
     command
         .args(["-W", "ignore", script])
         .env("PYTHONDONTWRITEBYTECODE", "1");
@@ -79,7 +89,7 @@ fn pika_command(script: &str) -> Command {
 
 #[track_caller]
 fn pika(script: &str) {
-    run(pika_command(script));
+    with_tool(PYTHON, || run(pika_command(script)));
 }
 
 /// Runs the two halves of a script with kill -9 of the broker between them.
@@ -104,13 +114,13 @@ fn amqplib_command(script: &str) -> Command {
     let mut command = Command::new("node");
     command
         .args(["--test", "--test-force-exit", script])
-        .env("NODE_PATH", tool("node_modules"));
+        .env("NODE_PATH", tool(NODE_MODULES));
     command
 }
 
 #[track_caller]
 fn amqplib(script: &str) {
-    run(amqplib_command(script));
+    with_tool(NODE_MODULES, || run(amqplib_command(script)));
 }
 
 /// Runs a command against a broker that cycles through alarms, with enough messages for each
@@ -143,12 +153,12 @@ fn pika_consumes() {
 
 #[test]
 fn pika_sees_quorum_queue_state_survive_a_crash() {
-    pika_over_a_crash("pika_quorum.py");
+    with_tool(PYTHON, || pika_over_a_crash("pika_quorum.py"));
 }
 
 #[test]
 fn http_api_responses_have_the_same_keys_and_types_as_rabbitmq() {
-    own_broker(|| {
+    let compare = || {
         let broker = BrokerProcess::start();
         let api = broker.management().expect("The HTTP API is on.");
         let mut command = pika_command("../management/shapes.py");
@@ -157,7 +167,8 @@ fn http_api_responses_have_the_same_keys_and_types_as_rabbitmq() {
             .args(["--http", &format!("http://{api}")])
             .args(["--amqp", &broker.address().to_string()]);
         run_against(broker.address(), &mut command);
-    });
+    };
+    with_tool(PYTHON, || own_broker(compare));
 }
 
 #[test]
@@ -182,10 +193,14 @@ fn node_clients_live_through_overfull_queues() {
 
 #[test]
 fn python_clients_live_through_alarms_of_memory_and_disk() {
-    run_through_alarms(pika_command("flow_clients.py"));
+    with_tool(PYTHON, || {
+        run_through_alarms(pika_command("flow_clients.py"))
+    });
 }
 
 #[test]
 fn node_clients_live_through_alarms_of_memory_and_disk() {
-    run_through_alarms(amqplib_command("flow_clients.test.js"));
+    with_tool(NODE_MODULES, || {
+        run_through_alarms(amqplib_command("flow_clients.test.js"))
+    });
 }
