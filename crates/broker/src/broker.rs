@@ -124,6 +124,7 @@ impl Broker {
         let prepare = async {
             broker.drop_transient().await;
             broker.upgrade_standalone_rules().await;
+            broker.enable_epochs(startup).await;
         };
         tokio::select! {
             () = prepare => {}
@@ -281,6 +282,23 @@ impl Broker {
             // This fails only if the node has failed, which is reported elsewhere.
             let _ = applied.await;
         }
+    }
+
+    /// Waits until the cluster has epochs, which it lacks if it is new or its data is older than 0.4.0.
+    async fn enable_epochs(&self, startup: &Startup) {
+        let Some(replication) = &self.node.replication else {
+            return;
+        };
+        let mut logged = None;
+        while let Err(obstacle) = replication.membership.enable_epochs(replication).await {
+            if logged.as_ref() != Some(&obstacle) {
+                tracing::warn!("waiting before accepting clients: {obstacle}");
+                startup.set_obstacle(Some(obstacle.to_string()));
+                logged = Some(obstacle);
+            }
+            tokio::time::sleep(MAJORITY_RETRY_INTERVAL).await;
+        }
+        startup.set_obstacle(None);
     }
 
     fn open_blocking(mut options: BrokerOptions) -> Result<Self, OpenError> {

@@ -103,8 +103,6 @@ pub(crate) struct Replication {
     pub(crate) early_batches: EarlyBatches,
     /// Whether the groups are shutting down, so that nothing should wait for them any more.
     is_shutting_down: AtomicBool,
-    /// A copy of `Metadata::has_request_ids`, so that proposing a batch needs no lock.
-    has_epochs: AtomicBool,
 
     metadata_group: OnceLock<Arc<RaftGroup<ReplicatedMetadata>>>,
     metadata_compaction: metadata_compaction::MetadataCompaction,
@@ -160,7 +158,6 @@ impl Replication {
             replayed_logs: Mutex::default(),
             early_batches: EarlyBatches::default(),
             is_shutting_down: AtomicBool::new(false),
-            has_epochs: AtomicBool::new(false),
 
             metadata_group: OnceLock::new(),
             metadata_compaction: Default::default(),

@@ -42,7 +42,7 @@ pub use self::call_ids::CallIds;
 pub(crate) use self::chunks::Chunks;
 pub use self::error::LinkError;
 pub(crate) use self::frame::{Frame, LinkFrameKind, OUTCOME_NOT_LEADER};
-pub use self::handshake::{Capability, Secret};
+pub use self::handshake::Secret;
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::network::{Network, NetworkFuture, TcpNetwork};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
@@ -89,11 +89,11 @@ pub trait Transport: Send + Sync {
     fn has_linked(&self, to: NodeId) -> bool {
         self.is_up(to)
     }
-    /// Returns whether the node's release had the capability at the last handshake; false before
-    /// the first one.
-    fn supports(&self, to: NodeId, capability: Capability) -> bool {
-        let _ = (to, capability);
-        true
+    /// Returns whether the node, at the last handshake, also accepted a release that this one refuses.
+    /// It can then pass a log on to a node of that release.
+    fn accepts_older_releases(&self, to: NodeId) -> bool {
+        let _ = to;
+        false
     }
     /// Returns the other nodes.
     fn nodes(&self) -> Vec<NodeId> {
@@ -355,10 +355,10 @@ impl Links {
         transport.is_some_and(|transport| transport.has_linked(node))
     }
 
-    /// See [`Transport::supports`].
-    pub fn supports(&self, node: NodeId, capability: Capability) -> bool {
+    /// See [`Transport::accepts_older_releases`].
+    pub fn accepts_older_releases(&self, node: NodeId) -> bool {
         let transport = self.transport.get();
-        transport.is_some_and(|transport| transport.supports(node, capability))
+        transport.is_some_and(|transport| transport.accepts_older_releases(node))
     }
 
     /// Sends a request to join the cluster to every reachable node.
@@ -403,7 +403,6 @@ impl Links {
     pub fn went_down(&self, node: NodeId) {
         self.round_trips.lock().remove(&node);
         self.fail_pending_calls(node);
-        self.end_link_bound_session(node);
         self.notify(|service| service.down(node));
     }
 

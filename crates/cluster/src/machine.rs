@@ -111,8 +111,8 @@ pub trait StateMachine: Send + Sync + 'static {
         self.abandon(payload, contexts, Abandoned::LeadershipLost);
     }
 
-    /// Returns whether this node's batches get an id, so that a change of leader abandons none. Once
-    /// this is true, it must stay so, and `with_request_id` and `request_id` must be implemented.
+    /// Returns whether this node's batches get an id, so that a change of leader abandons none.
+    /// `with_request_id` and `request_id` must then be implemented.
     fn has_request_ids(&self) -> bool {
         false
     }

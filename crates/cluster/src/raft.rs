@@ -15,7 +15,7 @@
 //! | `checksums` | Batches that were damaged after they were built |
 //! | `network`, `snapshot_receive` | Sending Raft messages; receiving snapshots |
 //! | `append_stream`, `heartbeats`, `append_call` | A leader's requests to one member |
-//! | `previous_release`, `options` | Peers of release 0.3.0; timeouts and start modes |
+//! | `options` | Timeouts and start modes |
 //! | `non_member`, `survey`, `membership` | Nodes that are not members; finding a lost majority; changes of membership |
 //! | `bootstrap`, `log_retention` | Members with an empty log; purging the log |
 //! | `replica` | `Replica`: the log, the links and openraft, which all modules above share |
@@ -63,7 +63,6 @@ mod open_requests;
 mod options;
 mod pacing;
 mod pending;
-mod previous_release;
 mod proposer;
 mod quorum;
 mod replay;

@@ -1,4 +1,4 @@
-//! A node of release 0.2.0 is refused with a warning that names the way to upgrade, whichever side
+//! A node of release 0.3.0 is refused with a warning that names the way to upgrade, whichever side
 //! dials. The test reads the log of the whole process, so this file has no other.
 
 use std::error::Error;
@@ -16,7 +16,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 const WAY: &str =
-    "upgrade it to 0.3.0 first, one release at a time, or stop all nodes and upgrade them together";
+    "upgrade it to 0.4.0 first, one release at a time, or stop all nodes and upgrade them together";
 const ATTEMPTS: usize = 20;
 
 /// Sends the level and the text of every event to a channel.
@@ -77,10 +77,10 @@ async fn an_old_release_is_refused_with_one_warning_per_direction() -> Result<()
     }
     assert_one_warning(&events);
 
-    // As the acceptor, it offers the versions 1 to 14.
+    // As the acceptor, it offers the versions 14 and 15.
     let old = TcpListener::bind("127.0.0.1:0").await?;
     transport.set_peer(NodeId(2), &old.local_addr()?.to_string());
-    let hello = [&b"SLMQ\x01\0\x0e\0"[..], &2_u64.to_le_bytes(), &[0; 32]].concat();
+    let hello = [&b"SLMQ\x0e\0\x0f\0"[..], &2_u64.to_le_bytes(), &[0; 32]].concat();
     for _ in 0..4 {
         let (mut stream, _) = old.accept().await?;
         stream.write_all(&hello).await?;

@@ -29,9 +29,6 @@ const PERIODIC: &[&str] = &[
 /// These only carry another kind.
 const ENVELOPES: &[&str] = &["Message", "SessionMessage", "Call", "TimedCall", "Reply"];
 
-/// These go only to nodes of release 0.3.0, which are not simulated.
-const FOR_PREVIOUS_RELEASE: &[&str] = &["Publish", "DirectReplyTo"];
-
 /// An operation with more messages than this, such as a failover, is aimed at once for each kind.
 const MESSAGES_MAX: usize = 12;
 
@@ -94,9 +91,7 @@ impl Enumeration {
     pub(crate) fn missing_kinds(&self) -> Vec<String> {
         let all = InspectedFrame::kinds()
             .chain(broker::peer_message_kinds().into_iter().map(str::to_owned));
-        let is_exempt =
-            |kind: &str| ENVELOPES.contains(&kind) || FOR_PREVIOUS_RELEASE.contains(&kind);
-        all.filter(|kind| !self.kinds.contains(kind) && !is_exempt(kind))
+        all.filter(|kind| !self.kinds.contains(kind) && !ENVELOPES.contains(&kind.as_str()))
             .collect()
     }
 }

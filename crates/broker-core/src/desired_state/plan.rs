@@ -284,7 +284,7 @@ impl Planner {
         let created = candidates.filter(needs_record).cloned().collect();
         let change = match &self.changes[..] {
             [] => None,
-            // Nodes of release 0.3.0 can apply this.
+            // Unlike `ApplyFiles`, this needs no feature flag.
             [MetadataChange::ReplaceFilePolicies { .. }] => self.changes.pop(),
             _ => Some(MetadataChange::ApplyFiles(FileChanges {
                 sequence: before.file_sequence(),

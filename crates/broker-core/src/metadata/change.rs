@@ -254,7 +254,7 @@ pub enum MetadataChange {
     /// Makes a node the home node of all queues. Logged only when a standalone node becomes a
     /// cluster.
     AssignHome { node: NodeId },
-    /// Records where a node runs. Must not be proposed while any node runs release 0.3.0.
+    /// Records where a node runs.
     LocateNode {
         node: NodeId,
         location: NodeLocation,
@@ -267,7 +267,7 @@ pub enum MetadataChange {
         is_wanted: bool,
     },
     /// Records the members that a replica group has before it grows for a queue or, with `None`, that
-    /// it has shrunk again. Must not be proposed while any node runs release 0.3.0.
+    /// it has shrunk again.
     RecordEnlargement {
         group: GroupId,
         original: Option<Vec<NodeId>>,
@@ -364,12 +364,10 @@ pub struct QueueDeletion {
     /// The number of ready messages at the time of the request.
     #[serde(default)]
     pub ready: u64,
-    /// The queue that had the name at the time of the request. A later one is not deleted. Needs
-    /// `Metadata::has_request_ids`.
+    /// The queue that had the name at the time of the request. A later one is not deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<QueueId>,
-    /// The round in which the conditions were checked. In a later one, nothing is deleted. Needs
-    /// `Metadata::has_request_ids`.
+    /// The round in which the conditions were checked. In a later one, nothing is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<u64>,
 }

@@ -3,14 +3,14 @@
 //!
 //! A node begins an epoch at each start. The majority ends it when the node has stopped or has been
 //! silent for too long. If the node is still running, it then closes its connections and begins the
-//! next. None of these changes may be proposed before [`Metadata::has_request_ids`].
+//! next. None of these changes may be proposed before [`Feature::CompatibleDeclarations`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
-use super::{Metadata, QueueDeleteReason};
+use super::{Feature, Metadata, QueueDeleteReason};
 use crate::ids::NodeId;
 use crate::names::{ExchangeName, VhostName};
 
@@ -93,7 +93,7 @@ impl Metadata {
 
     /// Begins the epoch of a node that has started. Its queues have forgotten their pending deletions.
     pub(super) fn on_node_started(&mut self, node: NodeId) {
-        if self.has_request_ids() {
+        if self.has_feature(Feature::CompatibleDeclarations) {
             self.epochs.begin(node);
             self.epochs.deletion_round += 1;
         }

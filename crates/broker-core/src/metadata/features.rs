@@ -9,7 +9,7 @@ use super::event::MetadataEvent;
 use super::reconfigure::ChangedPolicies;
 use super::{DefaultQueueSettings, Metadata, MetadataChange};
 
-/// A feature that the previous release lacks.
+/// A feature that an earlier release lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Feature {
@@ -19,7 +19,8 @@ pub enum Feature {
     MessageAccounting,
     /// Since 0.4.0: work queue arguments without effect are accepted, and the shovels of
     /// 0.2.0 are marked. It precedes the other upgrades, which would hide the origin of the shovels.
-    /// It also enables [`Metadata::has_request_ids`] and [`Metadata::has_revised_work_queues`].
+    /// It also enables epochs and [`Metadata::has_revised_work_queues`]. A cluster member does not
+    /// serve without it.
     CompatibleDeclarations,
 }
 
@@ -27,11 +28,6 @@ impl Metadata {
     /// Returns whether `MetadataChange::EnableFeature` has been applied for this feature.
     pub fn has_feature(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
-    }
-
-    /// Returns whether all nodes know the ids of batches and of deletions, sessions and epochs.
-    pub fn has_request_ids(&self) -> bool {
-        self.has_feature(Feature::CompatibleDeclarations)
     }
 
     /// Returns whether all nodes know timestamps as delivery times, `deduplication-keep: update`,

@@ -42,10 +42,9 @@ impl Broker {
     }
 
     /// Returns the counts of a replicated queue over all its leaders, and when they begin. Returns `None`
-    /// for other queues, and while a node of release 0.3.0 may lead, which does not report its counts.
+    /// for other queues.
     pub(super) fn totals_of_all_leaders(&self, queue: &Queue) -> Option<(QueueTotals, Timestamp)> {
-        let replication = self.node().replication.as_ref()?;
-        if !queue.driver.is_replicated() || !replication.has_epochs() {
+        if self.node().replication.is_none() || !queue.driver.is_replicated() {
             return None;
         }
         let stats = &self.node().context().stats;

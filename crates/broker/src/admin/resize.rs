@@ -14,9 +14,6 @@ pub enum ResizeError {
     /// The target keeps no node, or this one is standalone.
     #[error("the list names no member of this node's cluster; see sluicectl cluster nodes")]
     NoMember,
-    /// A node runs release 0.3.0.
-    #[error("a node runs an earlier release; finish the upgrade before resizing the cluster")]
-    UpgradePending,
     /// The target could not be committed.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -58,7 +55,7 @@ impl ResizeObstacle {
 /// The latest resize, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResizeStatus {
-    /// Whether this is a cluster in which no node runs release 0.3.0.
+    /// Whether this node is a member of a cluster.
     pub is_supported: bool,
     /// The numbers of the target nodes. Empty before the first resize.
     pub target: Vec<u64>,
@@ -87,13 +84,10 @@ impl Broker {
     /// members until they are forgotten.
     ///
     /// # Errors
-    /// The target keeps no member, an upgrade is unfinished, or there is no majority.
+    /// The target keeps no member, or there is no majority.
     pub async fn resize(&self, target: TargetNodes) -> Result<(), ResizeError> {
         let replication = self.node().replication.as_ref();
         let replication = replication.ok_or(ResizeError::NoMember)?;
-        if !replication.has_epochs() {
-            return Err(ResizeError::UpgradePending);
-        }
         let voters = ResizeView::of(replication).voters;
         if !voters.iter().any(|node| target.contains(*node)) {
             return Err(ResizeError::NoMember);
@@ -122,7 +116,7 @@ impl Broker {
         let target = view.resize.target.iter().flat_map(|own| own.addresses());
         let target = Vec::from_iter(target.map(|(node, _)| node.0));
         ResizeStatus {
-            is_supported: replication.has_epochs(),
+            is_supported: true,
             target,
             is_active: view.resize.is_active(),
             is_spreading: view.resize.is_spreading(),

@@ -2,7 +2,6 @@
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use cluster::{Capability, NodeId};
 
 use crate::broker::Broker;
 
@@ -14,13 +13,5 @@ impl Broker {
             queue.with_state(|state| state.machine.is_in_blocked_group(EntryId(entry)))
         });
         is_blocked == Some(true)
-    }
-
-    /// Returns whether another node is reachable, and runs a release without the search.
-    pub fn lacks_search(&self, node: u64) -> bool {
-        let (replication, node) = (self.node().replication.as_ref(), NodeId(node));
-        replication.is_some_and(|own| {
-            own.links.is_up(node) && !own.links.supports(node, Capability::Sessions)
-        })
     }
 }

@@ -161,12 +161,11 @@ impl DirectReplies {
         let mut blob: Option<Bytes> = None;
         for name in names.iter().map(QueueName::as_str) {
             match remote_requester_node(engine, name) {
-                Some((cluster, home)) if cluster.has_epochs() => forwarded.push(ForwardedReply {
+                Some((cluster, home)) => forwarded.push(ForwardedReply {
                     group: engine.open_remote_group(&*cluster, home),
                     requester: name,
                     blob: blob.get_or_insert_with(|| blob_of(&reply)).clone(),
                 }),
-                Some((cluster, home)) => cluster.forward_reply(home, name, &reply),
                 None => self.deliver_local(engine, name, &reply),
             }
         }

@@ -13,7 +13,6 @@ use storage::ReplayedRecord;
 
 use crate::client::channel_state::ChannelState;
 use crate::client::delivery_memory::MemoryWait;
-use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
@@ -96,9 +95,6 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// be cut off from.
     fn is_live_peer(&self, node: NodeId) -> bool;
 
-    /// Returns whether all nodes have sessions and epochs, which release 0.3.0 lacks.
-    fn has_epochs(&self) -> bool;
-
     /// Reports the outcomes of a batch for a node that has no session with this one.
     fn give_up_unsent(&self, to: NodeId, payload: &[u8], completions: &[Completion]);
 
@@ -112,9 +108,6 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Returns whether another node is reachable and not in maintenance mode.
     fn can_lead(&self, node: NodeId) -> bool;
-
-    /// Sends a direct reply to the node of its requester.
-    fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>);
 
     /// Returns a group that forwards its batches to the classic queues of another node.
     fn remote_group(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Completion>>;

@@ -9,7 +9,7 @@ pub(crate) const LOST: u32 = 1 << 31;
 /// Marks a message of which a target queue no longer exists.
 pub(crate) const QUEUE_DELETED: u32 = 1 << 30;
 /// An entry without a position. The batch was applied without a metadata lease, so a queue that
-/// accepted its messages may have been deleted before. Nodes of release 0.3.0 are never sent it.
+/// accepted its messages may have been deleted before.
 pub(crate) const UNLEASED: u32 = 1 << 29;
 
 pub(crate) fn encode(answer: &[u32]) -> Bytes {

@@ -37,7 +37,7 @@ use super::affected::{describe_queues, describe_store};
 use super::startup::Startup;
 use crate::base::data_dir::{DataDir, IDENTITY, LOSS_ACCEPTED, PEERS};
 use crate::base::error::OpenError;
-use crate::format::ids::{METADATA_STORE, METADATA_STREAM, control_store, stream_of};
+use crate::format::ids::{METADATA_STORE, METADATA_STREAM, stream_of};
 use crate::log::LOCAL_GROUP;
 use crate::options::BrokerOptions;
 use crate::replication::ClusterOptions;
@@ -117,7 +117,6 @@ pub(crate) fn recover(
         is_loss_accepted,
         refills: BTreeMap::new(),
         refilled: BTreeSet::new(),
-        dropped: Vec::new(),
         recovered: Recovered::default(),
     };
     if !recovery.is_member(&data_dir, &metadata.read())
@@ -188,8 +187,6 @@ struct MemberRecovery<'a> {
     refills: BTreeMap<StoreId, Refill>,
     refilled: BTreeSet<StoreId>,
     recovered: Recovered,
-    /// The queues that a leader of release 0.3.0 has to send again, with their groups' streams.
-    dropped: Vec<(StoreId, LogStreamId)>,
 }
 
 impl MemberRecovery<'_> {
@@ -338,12 +335,8 @@ impl MemberRecovery<'_> {
         else {
             return Ok(None);
         };
-        match refill.run(round, &mut self.dir)? {
-            Some(_) if round.must_rely_on_leader(refill.stream) => {
-                self.dropped.push((store, refill.stream))
-            }
-            Some(obstacle) => return Ok(Some(obstacle)),
-            None => {}
+        if let Some(obstacle) = refill.run(round, &mut self.dir)? {
+            return Ok(Some(obstacle));
         }
         self.refilled.insert(store);
         Ok(None)
@@ -372,10 +365,6 @@ impl MemberRecovery<'_> {
         let (remains, classic) = (&self.remains, stream_of(LOCAL_GROUP));
         let incidents = self.incidents(&remains.metadata(self.options)?.read());
         let mut repair = Repair::default();
-        for (store, stream) in &self.dropped {
-            remains.logs[stream].lock().clear();
-            repair.stores.extend([*store, control_store(*stream)]);
-        }
         if remains.may_lack_classic_records {
             let used = remains.stores().map(|store| remains.last_index_of(store));
             let last = used.chain(remains.classic_records.keys().copied()).max();
@@ -384,8 +373,7 @@ impl MemberRecovery<'_> {
                 .push((classic, last.unwrap_or(0) + LOST_INDEXES_MAX));
         }
         let mut files = self.dir.findings.values();
-        let keeps_journal =
-            self.dropped.is_empty() && files.all(|(file, _)| matches!(file, LostFile::Segment(..)));
+        let keeps_journal = files.all(|(file, _)| matches!(file, LostFile::Segment(..)));
         let kept = remains.classic_records.iter();
         let mut records =
             Vec::from_iter(kept.map(|(index, batch)| (classic, *index, batch.clone())));

@@ -10,7 +10,7 @@ use crate::session::node::{Node, WeakNode};
 #[derive(Clone, Debug, Default)]
 pub struct Startup {
     node: Arc<OnceLock<WeakNode>>,
-    /// What keeps a member from recovering its damaged files.
+    /// What keeps a member from recovering its damaged files, or from finishing an upgrade.
     obstacle: Arc<Mutex<Option<String>>>,
 }
 
@@ -19,7 +19,7 @@ impl Startup {
         self.node.get_or_init(|| node.downgrade());
     }
 
-    pub(super) fn set_obstacle(&self, obstacle: Option<String>) {
+    pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
         *self.obstacle.lock() = obstacle;
     }
 

@@ -33,7 +33,6 @@ use crate::base::activity::Activity;
 use crate::base::data_dir::DataDir;
 use crate::base::fatal::NodeFailure;
 use crate::base::{clock, offload};
-use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 use crate::client::flow::FlowControl;
 use crate::client::outbox_spill::OutboxSpill;
@@ -200,15 +199,6 @@ impl QueueContext {
     #[inline]
     pub(crate) fn is_fenced(&self, driver: QueueDriver) -> bool {
         matches!(driver, QueueDriver::Replicated(group) if self.leaders.is_fenced(group))
-    }
-
-    /// Returns whether the channel is on another node, which reports the receipt of each delivery
-    /// without an ack.
-    pub(super) fn expects_receipts(&self, channel: &ChannelState) -> bool {
-        channel.connection.is_remote()
-            && self
-                .peers()
-                .is_some_and(|peers| peers.sends_receipts(channel.id))
     }
 
     pub(crate) fn has_queue(&self, id: QueueId) -> bool {

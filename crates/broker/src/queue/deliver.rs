@@ -135,8 +135,8 @@ fn trace(
     )
 }
 
-/// Records no-ack deliveries as settled when they are sent. This includes those for clients of
-/// nodes of release 0.3.0, which accept them even if they arrive after a change of leader.
+/// Records no-ack deliveries as settled when they are sent. Those for other nodes' clients are not among
+/// them, because they wait for a receipt.
 fn record_no_ack(queue: &Queue, context: &QueueContext, run: &[&Delivery<MessageRef>]) {
     if !queue.driver.is_replicated() {
         return;

@@ -50,7 +50,8 @@ impl Queue {
             deferred.must_repeat_get = true;
             return Ok(None);
         }
-        let is_final = no_ack && !context.expects_receipts(channel);
+        // Another node reports the receipt of each delivery without an ack.
+        let is_final = no_ack && !channel.connection.is_remote();
         let mut fetched = None;
         for _ in 0..DISPATCH_SLICE {
             if state.machine.has_groups()

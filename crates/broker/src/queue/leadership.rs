@@ -140,7 +140,7 @@ impl Queue {
                     machine.check_consumer_limit(context.is_resyncing(self.driver))?;
                 }
                 machine.add_consumer(now, consumer, effects)?;
-                if context.expects_receipts(channel) {
+                if channel.connection.is_remote() {
                     machine.require_receipts(id);
                 }
             }

@@ -34,9 +34,6 @@ pub(crate) trait PeerEvents: Send + Sync {
     /// A queue keeps something for those nodes, until `Queue::release_absent` is called.
     fn holds_for_absent(&self, queue: QueueId);
 
-    /// Returns whether the node of this remote channel reports the receipt of deliveries without acks.
-    fn sends_receipts(&self, channel: ChannelId) -> bool;
-
     /// Takes the credit for a delivery to a remote channel. Without any, requests it and returns false. Only
     /// large deliveries need this, and all while `FlowControl::has_closed_windows`.
     fn take_credit(&self, channel: ChannelId, wait: &MemoryWait) -> bool;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use broker_core::metadata::{ConnectionId, QueueId, TenantCounts};
 use broker_core::{UserName, VhostName};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -162,7 +162,7 @@ impl Replication {
 
     /// Asks another node for its counts. If it cannot answer, returns those that it last announced.
     async fn count_on_peer(&self, node: NodeId, request: &CountRequest) -> ConnectionCounts {
-        if self.links.is_responsive(node) && self.links.supports(node, Capability::Sessions) {
+        if self.links.is_responsive(node) {
             let call = Call::CountConnections(request.clone());
             let response = self
                 .call_with_timeout(node, QueueId(0), call, WAIT_MAX)

@@ -62,7 +62,7 @@ impl Replication {
     pub(super) fn begin_deletion_if(&self, queue: &Queue, unused: bool, empty: bool) -> (u64, u64) {
         let mut state = self.deletions.0.lock();
         let counts = queue.begin_deletion_if(unused, empty);
-        if self.has_epochs() && queue.hold_deletion() {
+        if queue.hold_deletion() {
             state.add_pending(queue.id, None);
         }
         counts
@@ -82,10 +82,6 @@ impl Replication {
         queue: &Queue,
         why: QueueDeleteReason,
     ) -> Option<MetadataChange> {
-        if !self.has_epochs() {
-            let queue = queue.id;
-            return Some(MetadataChange::RemoveQueue { queue, why });
-        }
         let is_certain = if why == QueueDeleteReason::Expired {
             self.knows_all_consumers()
         } else {
@@ -115,7 +111,7 @@ impl Replication {
     /// Makes void what an earlier leader of these queues has decided about their expiry or pruning.
     pub(super) fn void_earlier_expiries(&self, queues: &[Arc<Queue>]) {
         let may_be_pruned = self.engine.metadata.read().file_sequence() > 0;
-        if self.has_epochs() && queues.iter().any(|own| may_be_pruned || own.can_expire()) {
+        if queues.iter().any(|own| may_be_pruned || own.can_expire()) {
             drop(self.propose_next_round());
         }
     }

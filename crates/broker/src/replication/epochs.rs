@@ -7,8 +7,6 @@
 //!
 //! A node whose epoch has ended, or that has lacked a majority for as long, is *out of service*. It
 //! closes the connections that the others have given up on, and begins its next epoch.
-//!
-//! While a node runs release 0.3.0 there are no epochs, and a session ends when its link is down.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,11 +65,6 @@ struct PeerState {
 }
 
 impl Replication {
-    /// Returns whether all nodes have sessions and epochs.
-    pub(crate) fn has_epochs(&self) -> bool {
-        self.has_epochs.load(Ordering::Acquire)
-    }
-
     pub(super) fn epoch_of(&self, node: NodeId) -> Epoch {
         self.engine.metadata.read().epoch_of(node)
     }
@@ -83,8 +76,7 @@ impl Replication {
 
     /// Returns whether it is pointless to wait for a node. Id 0 stands for no node.
     pub(crate) fn has_given_up_on(&self, node: NodeId) -> bool {
-        self.is_unreachable(node)
-            && (!self.has_epochs() || !self.links.has_session(node) || self.is_refusing(node))
+        self.is_unreachable(node) && (!self.links.has_session(node) || self.is_refusing(node))
     }
 
     /// Returns for how long another node has not been connected.
@@ -143,7 +135,7 @@ impl Replication {
     /// fell silent instead of refusing their connections.
     pub(crate) async fn leave(&self) {
         self.epochs.is_leaving.store(true, Ordering::Release);
-        if self.has_epochs() && self.lease.is_up_to_date() {
+        if self.lease.is_up_to_date() {
             let (node, number) = (self.me(), self.epoch_of(self.me()).number);
             let step = EpochChange::End { node, number };
             let ended = self.engine.propose(&MetadataChange::ChangeEpochs { step });
@@ -161,7 +153,7 @@ impl Replication {
         let has_ended = self.epoch_of(self.me()).has_ended;
         let lacks_majority =
             self.epochs.state.lock().without_lease_for >= self.options.node_timeout;
-        if self.has_epochs() && !self.epochs.is_leaving.load(Ordering::Acquire) {
+        if !self.epochs.is_leaving.load(Ordering::Acquire) {
             self.set_out_of_service(has_ended || lacks_majority);
             if has_ended {
                 self.propose_epoch_change(EpochChange::Begin { node: self.me() });
@@ -282,9 +274,6 @@ impl Replication {
             return false;
         }
         let is_down = !self.links.is_up(node);
-        if !self.has_epochs() {
-            return is_down;
-        }
         // The last case is for two nodes that both reach the metadata leader, but not each other.
         let is_over = self.epoch_of(node).has_ended
             || lacks_majority

@@ -16,9 +16,8 @@ pub fn run(input: &[u8]) -> bool {
     let again = protocol::decode(&encoded).expect("an encoded message can be decoded");
     assert_eq!(protocol::encode(&again), Some(encoded));
     match &decoded {
-        Wire::Publish { batch, .. } => return fuzz::read_batch(batch),
+        Wire::TimedPublish { batch, .. } => return fuzz::read_batch(batch),
         Wire::Deliver { message, .. }
-        | Wire::DirectReplyTo { message, .. }
         | Wire::Response {
             response: CallResponse::Fetched { message, .. },
             ..
@@ -33,12 +32,16 @@ pub fn run(input: &[u8]) -> bool {
     true
 }
 
-/// Returns valid inputs: the protocol's samples, with a real batch in `Publish`.
+/// Returns valid inputs: the protocol's samples, with a real batch in `TimedPublish`.
 pub fn seeds() -> Vec<Vec<u8>> {
     let seeds = samples::all().filter_map(|(_, bytes)| match protocol::decode(&bytes) {
-        Some(Wire::Publish { number, .. }) => {
+        Some(Wire::TimedPublish { now_ms, number, .. }) => {
             let batch = fuzz::valid_batch().into();
-            protocol::encode(&Wire::Publish { number, batch })
+            protocol::encode(&Wire::TimedPublish {
+                now_ms,
+                number,
+                batch,
+            })
         }
         _ => Some(bytes),
     });

@@ -20,7 +20,6 @@ use crate::client::channel_state::ChannelState;
 use crate::client::delivery_memory::MemoryWait;
 use crate::engine::hooks::ClusterHooks;
 use crate::engine::node_of_id;
-use crate::format::batch::NewMessage;
 use crate::format::stream_block::StreamBlock;
 use crate::log::completion::Completion;
 use crate::queue::admission::readers::Readers;
@@ -111,14 +110,9 @@ impl ClusterHooks for Replication {
     }
 
     fn is_live_peer(&self, node: NodeId) -> bool {
-        let may_be_cut_off = || self.has_epochs() && !self.lease.is_up_to_date();
         node != self.me()
             && self.membership.address(node).is_some()
-            && (self.links.has_session(node) || may_be_cut_off())
-    }
-
-    fn has_epochs(&self) -> bool {
-        Self::has_epochs(self)
+            && (self.links.has_session(node) || !self.lease.is_up_to_date())
     }
 
     fn give_up_unsent(&self, to: NodeId, payload: &[u8], completions: &[Completion]) {
@@ -142,10 +136,6 @@ impl ClusterHooks for Replication {
 
     fn can_lead(&self, node: NodeId) -> bool {
         self.membership.can_lead(self, node)
-    }
-
-    fn forward_reply(&self, to: NodeId, name: &str, reply: &NewMessage<'_>) {
-        self.proxy.forward_reply(self, to, name, reply);
     }
 
     fn remote_group(&self, to: NodeId) -> Arc<dyn ReplicaGroup<Completion>> {
@@ -212,10 +202,6 @@ impl PeerEvents for Replication {
 
     fn holds_for_absent(&self, queue: QueueId) {
         self.failover.record_hold(queue);
-    }
-
-    fn sends_receipts(&self, channel: ChannelId) -> bool {
-        self.proxy.uses_receipts(self, node_of_id(channel.0))
     }
 
     fn take_credit(&self, channel: ChannelId, wait: &MemoryWait) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
-use cluster::{Capability, NodeId, PeerStatus, Service};
+use cluster::{NodeId, PeerStatus, Service};
 use smallvec::SmallVec;
 
 use super::Replication;
@@ -86,10 +86,7 @@ impl Service for Replication {
         self.proxy.invalidate_attachments(self, node);
         self.failover.on_link_change(node);
         self.proxy.on_session_ended(self, node, has_restarted);
-        // With a node of release 0.3.0, a session also ends at a broken link, which a backup can outlast.
-        if self.has_epochs() {
-            self.engine.backup.cancel_if_coordinated_by(node);
-        }
+        self.engine.backup.cancel_if_coordinated_by(node);
     }
 }
 
@@ -214,14 +211,7 @@ impl Replication {
                     self.proxy.on_grants(self, &queue, &grants, leader);
                 }
             }
-            Wire::Reattach => {
-                self.gossip.link_reset(self, from);
-                if !self.links.supports(from, Capability::Sessions) {
-                    self.proxy.invalidate_attachments(self, from);
-                    self.failover.repeat_lost_messages(self, from);
-                    self.proxy.give_up_remote_batches(self, from, false);
-                }
-            }
+            Wire::Reattach => self.gossip.link_reset(self, from),
             Wire::ReattachQueue { queue } => self.proxy.attachments().invalidate_queue(queue, from),
             Wire::DeliveryAges {
                 queue,
@@ -237,18 +227,6 @@ impl Replication {
                     self.failover.on_step_down(group, from);
                 }
             }
-            Wire::Publish {
-                number,
-                batch: payload,
-            } => self.proxy.on_remote_publish(
-                self,
-                from,
-                ReceivedBatch {
-                    number,
-                    payload,
-                    clock_offset_ms: 0,
-                },
-            ),
             Wire::TimedPublish {
                 now_ms,
                 number,
@@ -330,11 +308,6 @@ impl Replication {
             } => self
                 .lease
                 .on_lease_grant(self, from, requested_ms, last_index),
-            Wire::DirectReplyTo { name, message } => self.engine.direct_replies.deliver_local(
-                &self.engine,
-                &name,
-                &message.as_new_message(),
-            ),
             Wire::Alarms { .. }
             | Wire::DiskHolds(_)
             | Wire::Maintenance { .. }

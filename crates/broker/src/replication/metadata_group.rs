@@ -79,9 +79,6 @@ impl StateMachine for ReplicatedMetadata {
         let (engine, context) = (&replication.engine, replication.context());
         let reconfigures = context.over_all_queues(|| engine.apply_metadata_entry(&entry, waiting));
         replication
-            .membership
-            .require_enabled_features(&replication);
-        replication
             .failover
             .end_deliveries_of_recovering_groups(&replication);
         let has_new_groups = replication

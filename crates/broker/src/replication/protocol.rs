@@ -77,7 +77,7 @@ pub(super) enum WireSettlement {
     Discard {
         nack: bool,
     },
-    /// The receipt of deliveries without acks. Needs `Capability::Sessions`.
+    /// The receipt of deliveries without acks.
     AutoAck,
 }
 
@@ -225,14 +225,13 @@ pub(crate) enum Call {
 
     /// A call about a stream.
     Stream(StreamCall),
-    /// Requests any node's copies of the messages with these ids. Needs `Capability::MessageRepair`.
+    /// Requests any node's copies of the messages with these ids.
     ReadCopies(Vec<u64>),
     /// From a member that starts with damaged files.
     Salvage(SalvageCall),
-    /// A call about the messages of a group. Needs `Capability::MessageRepair`.
+    /// A call about the messages of a group.
     Replica(GroupId, ReplicaCall),
-    /// Counts the connections that share a limit with a new one. It concerns no queue, and needs
-    /// `Capability::Sessions`, as do the variants that follow.
+    /// Counts the connections that share a limit with a new one. It concerns no queue.
     CountConnections(CountRequest),
     /// Purges a replicated queue once for each `request`. `unanswered_ms` is the time since the first
     /// attempt that got no answer.
@@ -252,6 +251,7 @@ pub(crate) enum Call {
 /// A message between nodes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Wire {
+    /// A call without a deadline, for `salvage`, which has no session.
     Call {
         number: u64,
         queue: QueueId,
@@ -303,15 +303,10 @@ pub(super) enum Wire {
         channel_id: ChannelId,
         timeout_ms: u64,
     },
-    /// The sender's link has come up, so what it has sent outside a session may be lost. A sender of
-    /// release 0.3.0 may also have dropped the receiver's consumers.
+    /// The sender's link has come up, so what it has sent outside a session may be lost.
     Reattach,
-    /// A batch of publishes for classic queues on the receiver.
-    Publish {
-        number: u64,
-        batch: Bytes,
-    },
-    /// The result of a `Publish`, with the positions of the rejected messages. `format::outcome` marks
+    RetiredPublish(Retired),
+    /// The result of a `TimedPublish`, with the positions of the rejected messages. `format::outcome` marks
     /// those that are lost.
     PublishResult {
         number: u64,
@@ -430,11 +425,7 @@ pub(super) enum Wire {
     },
     /// The statistics of queues that the sender leads, each with the fields of its `ResidentCounts`.
     ExtendedQueueStats(Vec<(QueueId, WireQueueStats, [u64; 4])>),
-    /// A direct reply for the client of the receiver that has the reply address `name`.
-    DirectReplyTo {
-        name: String,
-        message: WireMessage,
-    },
+    RetiredDirectReplyTo(Retired),
     /// To the leader: changes the prefetch of a consumer.
     SetPrefetch {
         queue: QueueId,
@@ -496,8 +487,7 @@ pub(super) enum Wire {
     },
     /// Whether the sender runs shovels and federation links.
     RunsLinks(bool),
-    /// The sender's wall clock when it answered the `LatencyProbe` with this `sent_ms`. Needs
-    /// `Capability::Sessions`, as do the variants that follow.
+    /// The sender's wall clock when it answered the `LatencyProbe` with this `sent_ms`.
     ClockReport {
         sent_ms: u64,
         now_ms: u64,
@@ -509,8 +499,8 @@ pub(super) enum Wire {
         queue: QueueId,
         call: Call,
     },
-    /// Like `Publish`, with the sender's wall clock. A message without targets carries a direct
-    /// reply (`ForwardedReply::envelope`).
+    /// A batch of publishes for classic queues on the receiver, with the sender's wall clock. A message
+    /// without targets carries a direct reply (`ForwardedReply::envelope`).
     TimedPublish {
         now_ms: u64,
         number: u64,

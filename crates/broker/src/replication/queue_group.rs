@@ -133,7 +133,7 @@ impl ReplicatedGroup {
             return Vec::new();
         }
         // The lease must be held before the queues are looked up.
-        let is_unleased = replication.has_epochs() && !replication.lease.is_up_to_date();
+        let is_unleased = !replication.lease.is_up_to_date();
         if entry.forwarded {
             apply_previous_leader_commands(replication, &entry.payload);
         }
@@ -261,7 +261,7 @@ impl StateMachine for ReplicatedGroup {
     }
 
     fn has_request_ids(&self) -> bool {
-        self.replication().is_some_and(|own| own.has_epochs())
+        true
     }
 
     fn with_request_id(payload: Bytes, id: RequestId, term: u64) -> Bytes {

@@ -59,10 +59,9 @@ impl Failures {
 }
 
 impl Replication {
-    /// Tells a publisher without confirms at once that its messages were given up. While a node runs
-    /// release 0.3.0, it learns that only when it closes its channel.
+    /// Tells a publisher without confirms at once that its messages were given up.
     pub(super) fn close_for_loss(&self, completion: &Completion) {
-        if let Some(channel) = completion.plain_publisher().filter(|_| self.has_epochs()) {
+        if let Some(channel) = completion.plain_publisher() {
             channel.close_for_loss();
         }
     }
@@ -88,14 +87,12 @@ impl Replication {
             return;
         }
         let has_lease = self.lease.is_up_to_date();
-        if !has_lease && self.has_epochs() && !self.is_out_of_service() && !self.is_stopping() {
+        if !has_lease && !self.is_out_of_service() && !self.is_stopping() {
             return;
         }
         let batches = std::mem::take(&mut *waiting);
         drop(waiting);
-        // While a node runs release 0.3.0, nothing would end the wait.
-        let is_known = has_lease || !self.has_epochs();
-        let may_be_deleted = |queue| !is_known || !self.context().has_queue(QueueId(queue));
+        let may_be_deleted = |queue| !has_lease || !self.context().has_queue(QueueId(queue));
         for mut batch in batches {
             for (position, targets) in (0..).zip(publish_targets(&batch.payload)) {
                 if targets.iter().any(may_be_deleted) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::metadata::QueueId;
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -73,10 +73,7 @@ impl Replication {
 
     /// Returns the nodes that can be asked for copies. Learners and former members may have them too.
     pub(crate) fn repair_peers(&self) -> BTreeSet<NodeId> {
-        let peers = ClusterHooks::responsive_peers(self).into_iter();
-        peers
-            .filter(|node| self.links.supports(*node, Capability::MessageRepair))
-            .collect()
+        BTreeSet::from_iter(ClusterHooks::responsive_peers(self))
     }
 
     /// Asks one peer after another for the items without bytes, and removes the peers that do not

@@ -13,7 +13,7 @@ use std::time::Duration;
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, QueueError, ReturnCause, Settlement};
-use cluster::{CallIds, Capability, NodeId};
+use cluster::{CallIds, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -82,7 +82,7 @@ pub(super) struct GetRequest {
 }
 
 impl GetRequest {
-    pub(super) fn of(queue: QueueId, call: &Call) -> Option<Self> {
+    fn of(queue: QueueId, call: &Call) -> Option<Self> {
         match *call {
             Call::Get { channel_id, .. } => Some(Self { queue, channel_id }),
             _ => None,
@@ -90,7 +90,7 @@ impl GetRequest {
     }
 
     /// Returns the message that requeues what this response has fetched, if anything.
-    pub(super) fn requeue(self, response: &CallResponse) -> Option<Wire> {
+    fn requeue(self, response: &CallResponse) -> Option<Wire> {
         let CallResponse::Fetched { entry, .. } = response else {
             return None;
         };
@@ -266,21 +266,8 @@ impl Replication {
             Wire::LeaseRequest { .. } | Wire::LeaseGrant { .. } => {
                 self.links.urgent_message(to, &bytes)
             }
-            Wire::PagingRate(_) | Wire::Evidence { .. } | Wire::NodeList(_)
-                if !self.links.supports(to, Capability::Sessions) =>
-            {
-                false
-            }
             _ => self.links.message(to, &bytes),
         })
-    }
-
-    /// Returns a settlement in a form that the node can read.
-    pub(super) fn wire_settlement(&self, to: NodeId, how: Settlement) -> WireSettlement {
-        match how {
-            Settlement::AutoAck if !self.proxy.uses_receipts(self, to) => WireSettlement::Ack,
-            how => WireSettlement::of(how),
-        }
     }
 
     pub(super) async fn call(
@@ -321,22 +308,13 @@ impl Replication {
             response,
             end,
         };
-        let message = if self.links.supports(to, Capability::Sessions) {
-            let left = end.saturating_duration_since(Instant::now());
-            let valid_for = left - (left / 10).min(DEADLINE_MARGIN_MAX);
-            let deadline_ms = self.links.clock_ms() + valid_for.as_millis() as u64;
-            Wire::TimedCall {
-                deadline_ms,
-                number,
-                queue,
-                call,
-            }
-        } else {
-            Wire::Call {
-                number,
-                queue,
-                call,
-            }
+        let left = end.saturating_duration_since(Instant::now());
+        let valid_for = left - (left / 10).min(DEADLINE_MARGIN_MAX);
+        let message = Wire::TimedCall {
+            deadline_ms: self.links.clock_ms() + valid_for.as_millis() as u64,
+            number,
+            queue,
+            call,
         };
         self.send_to(to, &message).then_some(sent)
     }
@@ -377,7 +355,7 @@ impl Replication {
     /// A classic queue gets no other leader, so a request waits for as long as its node may be silent.
     pub(super) fn attempts_for(&self, queue: &Queue) -> Attempts {
         let mut time_limit = Duration::from_millis(REMOTE_CALL_MS_MAX);
-        if matches!(queue.driver, QueueDriver::Remote(_)) && self.has_epochs() {
+        if matches!(queue.driver, QueueDriver::Remote(_)) {
             time_limit = time_limit.max(self.options.node_timeout + 2 * DEADLINE_MARGIN_MAX);
         }
         Attempts {

@@ -11,8 +11,8 @@ use std::time::Duration;
 use broker_core::metadata::{GroupId, QueueId};
 use bytes::Bytes;
 use cluster::{
-    Capability, EntryCopy, Links, LogPosition, LogReport, NodeId, NodeIdentity, Service,
-    TcpOptions, TcpTransport,
+    EntryCopy, Links, LogPosition, LogReport, NodeId, NodeIdentity, Service, TcpOptions,
+    TcpTransport,
 };
 use storage::{LogStreamId, SegmentFiles, StoreId};
 use tokio::task::spawn_blocking;
@@ -198,11 +198,6 @@ impl SalvageLinks {
         }
     }
 
-    /// Returns whether the node runs release 0.3.0, which answers none of these calls.
-    pub(crate) fn runs_previous_release(&self, node: NodeId) -> bool {
-        self.links.is_up(node) && !self.links.supports(node, Capability::MessageRepair)
-    }
-
     /// Blocks until the node has answered. Returns `None` if it does not.
     pub(crate) fn call(
         &self,
@@ -210,7 +205,7 @@ impl SalvageLinks {
         store: StoreId,
         call: SalvageCall,
     ) -> Option<SalvageReply> {
-        if !self.links.is_responsive(node) || self.runs_previous_release(node) {
+        if !self.links.is_responsive(node) {
             return None;
         }
         // The node may have no link yet on which to reply to the first call.

@@ -78,7 +78,6 @@ impl Replication {
         self.inherited_links
             .set_started_blank(last_index == Some(0));
         self.lease.load_mark(self);
-        self.membership.require_enabled_features(self);
         self.membership.adopt_group_count(&self.engine);
         runtime.block_on(async {
             let peers = self.membership.nodes();

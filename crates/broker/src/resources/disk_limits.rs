@@ -52,8 +52,8 @@ pub(crate) struct DiskHolds {
     pub(crate) alarms: Vec<DiskLimit>,
     /// The queues whose publishers are held, each with the limit that holds them.
     pub(crate) queues: BTreeMap<QueueId, DiskLimit>,
-    /// Those of the queues that workers may publish to. It must end its message, because release
-    /// 0.3.0 neither sends nor reads it.
+    /// Those of the queues that workers may publish to. It must end its message, because it is left
+    /// out when it is empty.
     #[serde(
         default,
         deserialize_with = "empty_if_absent",

@@ -310,12 +310,7 @@ impl Node {
         queue: &Queue,
         mut deletion: QueueDeletion,
     ) -> Result<u64, Refusal> {
-        deletion.id = self
-            .engine
-            .metadata
-            .read()
-            .has_request_ids()
-            .then_some(queue.id);
+        deletion.id = Some(queue.id);
         // rabbitmq: a stream reports no messages
         if queue.is_stream() {
             self.check_stream_deletion(queue, &deletion).await?;

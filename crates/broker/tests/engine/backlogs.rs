@@ -280,7 +280,7 @@ async fn two_nodes(dir: &Path, disk: &GatedDisk) -> Vec<Broker> {
         Broker::open(options)
     });
     let brokers = futures::future::try_join_all(opening).await.unwrap();
-    let is_ready = |own: &Broker| own.readiness().is_ok() && own.metadata().has_request_ids();
+    let is_ready = |own: &Broker| own.readiness().is_ok();
     until("the nodes are ready", || brokers.iter().all(is_ready)).await;
     for change in initial_changes(&"/".into(), &"guest".into(), "".into(), "".into()) {
         // On a busy machine, only the node that is asked is sure to have applied a change.

@@ -1,15 +1,14 @@
-//! The checksum of each frame, or piece of one, on a link with `Capability::Checksums`.
+//! The checksum of each frame, or piece of one, on a link.
 //!
 //! ```text
 //! prefix = length and flags u32 · their complement u32 · CRC-32C of the bytes that follow u32
 //! ```
 //!
 //! The length is checked on its own, because the reader would wait for the bytes of a wrong one.
-//! Without the capability, the prefix is only its first field.
 
 use super::error::LinkError;
 
-/// The size of the prefix of a frame between nodes of this release.
+/// The size of the prefix of a frame.
 pub const PREFIX_BYTES: usize = 12;
 
 /// Returns the prefix of the frame or piece that consists of these parts.
@@ -23,28 +22,25 @@ pub fn frame_prefix<'a>(
     prefix
 }
 
-/// Returns the size of a prefix on a link.
-pub(super) fn prefix_bytes(has_checksums: bool) -> usize {
-    if has_checksums { PREFIX_BYTES } else { 4 }
+/// Returns a frame with its prefix, to be written without the send queue.
+pub(super) fn with_prefix(frame: &[u8]) -> Vec<u8> {
+    [&frame_prefix(frame.len() as u32, [frame]), frame].concat()
 }
 
-/// Returns the length and the flags in a prefix of either size.
-pub(super) fn read_length(prefix: &[u8]) -> Result<u32, LinkError> {
-    match prefix.as_chunks().0 {
-        [length] => Ok(u32::from_le_bytes(*length)),
-        [length, complement, _] if length.map(|byte| !byte) == *complement => {
-            Ok(u32::from_le_bytes(*length))
-        }
-        _ => Err(LinkError::Damaged),
+/// Returns the length and the flags in a prefix, and the checksum.
+pub(super) fn read_prefix(prefix: &[u8; PREFIX_BYTES]) -> Result<(u32, u32), LinkError> {
+    let fields = prefix.as_chunks().0;
+    let [length, complement, crc] = [0, 1, 2].map(|at| u32::from_le_bytes(fields[at]));
+    if complement != !length {
+        return Err(LinkError::Damaged);
     }
+    Ok((length, crc))
 }
 
-/// Fails if the prefix has a checksum that is not that of the bytes.
-pub(super) fn verify(prefix: &[u8], bytes: &[u8]) -> Result<(), LinkError> {
-    match prefix.as_chunks().0 {
-        [_, _, crc] if u32::from_le_bytes(*crc) != storage::crc32c(bytes) => {
-            Err(LinkError::Damaged)
-        }
-        _ => Ok(()),
+/// Fails if the checksum is not that of the bytes.
+pub(super) fn verify(crc: u32, bytes: &[u8]) -> Result<(), LinkError> {
+    if crc != storage::crc32c(bytes) {
+        return Err(LinkError::Damaged);
     }
+    Ok(())
 }

@@ -9,11 +9,15 @@ use crate::group::NodeId;
 
 /// How to continue with a node whose release is too old to link with this one.
 pub(super) const UPGRADE_PATH: &str =
-    "upgrade it to 0.3.0 first, one release at a time, or stop all nodes and upgrade them together";
+    "upgrade it to 0.4.0 first, one release at a time, or stop all nodes and upgrade them together";
 
 /// Returns the release whose newest protocol version is this unsupported one.
 fn old_release(version: u16) -> &'static str {
-    if version <= 9 { "0.1.0" } else { "0.2.0" }
+    match version {
+        ..=9 => "0.1.0",
+        10..=14 => "0.2.0",
+        _ => "0.3.0",
+    }
 }
 
 /// Why a link could not be established.

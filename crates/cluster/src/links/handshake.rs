@@ -27,39 +27,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 15, max: 16 };
-
-/// A feature that a peer may lack, because it is newer than the oldest supported protocol version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Capability {
-    /// The node knows the metadata feature of this name. Added in 0.4.0; delete when 0.3.0 can no
-    /// longer be a peer.
-    CompatibleDeclarations,
-    /// The node supplies its copies of messages for a repair. Added in 0.4.0; delete when 0.3.0 can
-    /// no longer be a peer.
-    MessageRepair,
-    /// Frames have checksums. Added in 0.4.0; delete when 0.3.0 can no longer be a peer.
-    Checksums,
-    /// The node handles a leader's requests in order. Added in 0.4.0; delete when 0.3.0 can no
-    /// longer be a peer.
-    PipelinedAppends,
-    /// The node has sessions that outlive a link, and knows the messages and calls between brokers
-    /// that came with them. Added in 0.4.0; delete when 0.3.0 can no longer be a peer.
-    Sessions,
-}
-
-impl Capability {
-    /// Returns the protocol version that introduced the capability.
-    pub(super) fn since(self) -> u16 {
-        match self {
-            Self::CompatibleDeclarations
-            | Self::MessageRepair
-            | Self::Checksums
-            | Self::PipelinedAppends
-            | Self::Sessions => 16,
-        }
-    }
-}
+pub(super) const VERSIONS: Versions = Versions { min: 16, max: 16 };
 
 /// A range of protocol versions. Two nodes use the newest one that both support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +45,14 @@ impl Versions {
     fn contains(self, version: u16) -> bool {
         (self.min..=self.max).contains(&version)
     }
+}
+
+/// What the dialer learns from a handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Agreement {
+    pub(super) version: u16,
+    /// Whether the acceptor also supports a version that is too old for the dialer.
+    pub(super) accepts_older_releases: bool,
 }
 
 const NONCE_BYTES: usize = 32;
@@ -170,14 +146,14 @@ fn is_closed(error: &io::Error) -> bool {
     )
 }
 
-/// Runs the handshake as the dialer of node `to`. Returns the agreed version.
+/// Runs the handshake as the dialer of node `to`.
 pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: NodeId,
     to: NodeId,
     secret: &Secret,
     versions: Versions,
-) -> Result<u16, LinkError> {
+) -> Result<Agreement, LinkError> {
     magic(stream).await?;
     let (min, max) = (stream.read_u16_le().await?, stream.read_u16_le().await?);
     let acceptor = NodeId(stream.read_u64_le().await?);
@@ -220,16 +196,19 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         }
     })?;
     transcript.check(secret, ACCEPTOR, &proof)?;
-    Ok(version)
+    Ok(Agreement {
+        version,
+        accepts_older_releases: min < versions.min,
+    })
 }
 
-/// Runs the handshake as the acceptor. Returns the dialer's id and the agreed version.
+/// Runs the handshake as the acceptor. Returns the dialer's id.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     me: NodeId,
     secret: &Secret,
     versions: Versions,
-) -> Result<(NodeId, u16), LinkError> {
+) -> Result<NodeId, LinkError> {
     let acceptor_nonce: Nonce = rand::random();
     let mut hello = Vec::from(MAGIC);
     hello.extend_from_slice(&versions.min.to_le_bytes());
@@ -268,7 +247,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         .write_all(&transcript.proof(secret, ACCEPTOR)?)
         .await?;
     stream.flush().await?;
-    Ok((dialer, version))
+    Ok(dialer)
 }
 
 #[cfg(test)]
@@ -279,7 +258,7 @@ mod tests {
         dialer: &str,
         acceptor: &str,
         to: u64,
-    ) -> (Result<u16, LinkError>, Result<NodeId, LinkError>) {
+    ) -> (Result<Agreement, LinkError>, Result<NodeId, LinkError>) {
         meet_in(dialer, VERSIONS, acceptor, VERSIONS, to).await
     }
 
@@ -289,13 +268,12 @@ mod tests {
         acceptor: &str,
         accepted_in: Versions,
         to: u64,
-    ) -> (Result<u16, LinkError>, Result<NodeId, LinkError>) {
+    ) -> (Result<Agreement, LinkError>, Result<NodeId, LinkError>) {
         let (mut a, b) = tokio::io::duplex(1024);
         let (dialer, acceptor) = (Secret::new(dialer), Secret::new(acceptor));
         let accepting = async move {
             let mut b = b;
-            let accepted = accept(&mut b, NodeId(2), &acceptor, accepted_in).await;
-            accepted.map(|(dialer, _)| dialer)
+            accept(&mut b, NodeId(2), &acceptor, accepted_in).await
         };
         // Each future owns its stream, so that the stream closes when that side finishes.
         let dialing = async move { dial(&mut a, NodeId(1), NodeId(to), &dialer, dialed_in).await };
@@ -305,7 +283,7 @@ mod tests {
     #[tokio::test]
     async fn handshake_succeeds_with_the_same_secret() {
         let (dialed, accepted) = meet("s", "s", 2).await;
-        assert_eq!(dialed.unwrap(), VERSIONS.max);
+        assert_eq!(dialed.unwrap().version, VERSIONS.max);
         assert_eq!(accepted.unwrap(), NodeId(1));
     }
 
@@ -314,7 +292,7 @@ mod tests {
         let (before, after) = (Versions { min: 1, max: 1 }, Versions { min: 1, max: 2 });
         for (dialer, acceptor) in [(before, after), (after, before)] {
             let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
-            assert_eq!(dialed.unwrap(), 1);
+            assert_eq!(dialed.unwrap().version, 1);
             assert_eq!(accepted.unwrap(), NodeId(1));
         }
     }
@@ -331,21 +309,29 @@ mod tests {
 
     #[tokio::test]
     async fn the_previous_release_links_with_its_newest_version() {
-        let previous = Versions { min: 14, max: 15 };
+        let previous = Versions { min: 15, max: 16 };
         for (dialer, acceptor) in [(previous, VERSIONS), (VERSIONS, previous)] {
             let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
-            assert_eq!(dialed.unwrap(), 15);
+            let expected = Agreement {
+                version: 16,
+                accepts_older_releases: acceptor == previous,
+            };
+            assert_eq!(dialed.unwrap(), expected);
             assert_eq!(accepted.unwrap(), NodeId(1));
         }
     }
 
     #[tokio::test]
     async fn older_releases_are_refused_with_their_upgrade_path() {
-        for (max, release) in [(9, "runs release 0.1.0"), (14, "runs release 0.2.0")] {
+        for (max, release) in [
+            (9, "runs release 0.1.0"),
+            (14, "runs release 0.2.0"),
+            (15, "runs release 0.3.0"),
+        ] {
             let old = Versions { min: 1, max };
             let (dialed, _) = meet_in("s", VERSIONS, "s", old, 2).await;
             let why = dialed.unwrap_err().to_string();
-            assert!(why.contains(release) && why.contains("to 0.3.0"), "{why}");
+            assert!(why.contains(release) && why.contains("to 0.4.0"), "{why}");
             let (_, accepted) = meet_in("s", old, "s", VERSIONS, 2).await;
             assert!(matches!(accepted, Err(LinkError::Unanswered)));
         }

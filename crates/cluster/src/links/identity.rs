@@ -26,7 +26,7 @@
 //! have the same directory, a second of silence is enough.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use std::{fmt, io};
@@ -35,7 +35,6 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::handshake::Capability;
 use crate::group::NodeId;
 
 /// How many directories a node without a cluster id remembers having linked with.
@@ -176,12 +175,6 @@ pub enum IdentityError {
         "the other node refuses the link because of its data directory; its log has the reason"
     )]
     Refused,
-    /// The other node could not apply what the cluster has logged.
-    #[error(
-        "the other node runs an earlier release, which lacks a feature that this cluster has \
-         enabled; upgrade it"
-    )]
-    MissingCapability,
     /// Two processes have the same number.
     #[error(
         "two running processes claim to be node {}; stop one of them, or give it another `cluster.node`",
@@ -202,8 +195,6 @@ pub struct NodeIdentity {
     stored: Mutex<StoredIdentity>,
     store: StoreIdentity,
     is_blank: AtomicBool,
-    /// The oldest protocol version with which a peer is admitted.
-    version_min: AtomicU16,
     incarnation: u64,
     /// The incarnation of each node that has open links to this one.
     incoming: Mutex<HashMap<NodeId, Weak<Claim>>>,
@@ -222,7 +213,6 @@ impl NodeIdentity {
             stored: Mutex::new(stored),
             store,
             is_blank: AtomicBool::new(false),
-            version_min: AtomicU16::new(0),
             incarnation: rand::random(),
             incoming: Mutex::default(),
         })
@@ -231,20 +221,6 @@ impl NodeIdentity {
     /// Sets whether the node started without a log and has not served clients since.
     pub fn set_blank(&self, is_blank: bool) {
         self.is_blank.store(is_blank, Ordering::Release);
-    }
-
-    /// Refuses new links with nodes that lack this capability, until the process ends.
-    pub fn require(&self, capability: Capability) {
-        self.version_min
-            .fetch_max(capability.since(), Ordering::Relaxed);
-    }
-
-    /// Checks that a peer with this protocol version has the required capabilities.
-    pub(super) fn admit_version(&self, version: u16) -> Result<(), IdentityError> {
-        if version < self.version_min.load(Ordering::Relaxed) {
-            return Err(IdentityError::MissingCapability);
-        }
-        Ok(())
     }
 
     /// Returns the id that this node proposes for a cluster without one.

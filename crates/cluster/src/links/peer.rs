@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -12,10 +12,10 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
-use super::checksum::{frame_prefix, prefix_bytes};
+use super::checksum::frame_prefix;
 use super::chunks::Chunks;
 use super::error::LinkError;
-use super::handshake::{self, Capability, Secret, VERSIONS};
+use super::handshake::{self, Agreement, Secret, VERSIONS};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
 use super::network::Network;
@@ -74,8 +74,8 @@ pub(super) struct Peer {
     pub(super) is_relayed: AtomicBool,
     /// The address at which the node was found, among those that its name resolves to.
     resolved_address: Mutex<Option<SocketAddr>>,
-    /// The protocol version of the last handshake; 0 before the first one.
-    version: AtomicU16,
+    /// The result of the last complete handshake.
+    agreement: Mutex<Option<Agreement>>,
     /// Whether the next handshake uses the previous secret, if there is one.
     uses_previous_secret: AtomicBool,
     /// Whether the node has left the cluster or moved. The link is then closed and not reconnected.
@@ -95,7 +95,7 @@ impl Peer {
             refusals: Mutex::default(),
             is_relayed: AtomicBool::new(false),
             resolved_address: Mutex::default(),
-            version: AtomicU16::new(0),
+            agreement: Mutex::default(),
             uses_previous_secret: AtomicBool::new(false),
             closed: AtomicBool::new(false),
         }
@@ -115,11 +115,12 @@ impl Peer {
     }
 
     pub(super) fn has_linked(&self) -> bool {
-        self.version.load(Ordering::Acquire) != 0
+        self.agreement.lock().is_some()
     }
 
-    pub(super) fn supports(&self, capability: Capability) -> bool {
-        self.version.load(Ordering::Acquire) >= capability.since()
+    pub(super) fn accepts_older_releases(&self) -> bool {
+        let agreement = *self.agreement.lock();
+        agreement.is_some_and(|agreement| agreement.accepts_older_releases)
     }
 
     pub(super) fn push(&self, frame: QueuedFrame, is_urgent: bool) -> bool {
@@ -157,27 +158,13 @@ impl Peer {
         *refusals = was_refused.then(|| (refusals.map_or(now, |(first, _)| first), now));
     }
 
-    fn prefix_bytes(&self) -> usize {
-        prefix_bytes(self.supports(Capability::Checksums))
-    }
-
-    /// Returns a frame with its prefix, to be written without the queue.
-    pub(super) fn with_prefix(&self, frame: &[u8]) -> Vec<u8> {
-        [
-            &frame_prefix(frame.len() as u32, [frame])[..self.prefix_bytes()],
-            frame,
-        ]
-        .concat()
-    }
-
     /// Moves the next write into `out`. The result is that of [`SendQueue::take`].
     pub(super) fn take(&self, out: &mut Chunks) -> usize {
         let mut parts = Vec::new();
         let round_bytes = self.waiting.lock().take(&mut parts);
-        let prefix_bytes = self.prefix_bytes();
         for piece in parts.chunk_by(|_, (length, _)| length.is_none()) {
             let bytes = piece.iter().map(|(_, bytes)| &bytes[..]);
-            out.copy(&frame_prefix(piece[0].0.unwrap_or(0), bytes)[..prefix_bytes]);
+            out.copy(&frame_prefix(piece[0].0.unwrap_or(0), bytes));
             piece.iter().for_each(|(_, bytes)| out.share(bytes));
         }
         round_bytes
@@ -267,11 +254,10 @@ impl Peer {
             self.uses_previous_secret
                 .store(!uses_previous, Ordering::Relaxed);
         }
-        let version = dialed?;
-        config.identity.admit_version(version)?;
+        let agreement = dialed?;
         identity_exchange::exchange(stream, &config.identity, HandshakeRole::Dialer(*me)).await?;
-        self.version.store(version, Ordering::Release);
-        let node = self.node.0;
+        *self.agreement.lock() = Some(agreement);
+        let (node, version) = (self.node.0, agreement.version);
         tracing::debug!(node, version, "negotiated the cluster protocol version");
         Ok(())
     }

@@ -19,6 +19,7 @@ use storage::LogStreamId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{sleep, timeout};
 
+use super::checksum::with_prefix;
 use super::error::LinkError;
 use super::frame::{Frame, LinkFrameKind};
 use super::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peer, Peers};
@@ -140,7 +141,7 @@ async fn request_relay(
 ) -> Result<Box<dyn LinkStream>, LinkError> {
     let mut stream = relay.dial(config).await?;
     let frame = Frame::write(LinkFrameKind::Relay, LogStreamId(0), peer.node.0, &[]);
-    stream.write_all(&relay.with_prefix(&frame)).await?;
+    stream.write_all(&with_prefix(&frame)).await?;
     stream.flush().await?;
     peer.handshake(&mut stream, config).await?;
     Ok(stream)

@@ -5,8 +5,6 @@
 //! connection. A session begins when the link comes up. It ends when the other process restarts, or
 //! when the service of either node ends it. Both services learn of that before any message of the next
 //! session, and it is the only way in which a message is lost.
-//!
-//! A peer of release 0.3.0 has no sessions. Its link takes their place: each break ends one.
 
 mod state;
 
@@ -19,7 +17,7 @@ use storage::LogStreamId;
 use tokio::time::Instant;
 
 use self::state::{Half, Reaction, Status};
-use super::{Capability, Frame, LinkFrameKind, Links, Service};
+use super::{Frame, LinkFrameKind, Links, Service};
 use crate::group::NodeId;
 
 /// A receiver acknowledges after this many bytes, and otherwise at its next tick.
@@ -58,8 +56,6 @@ struct Session {
 #[derive(Default)]
 struct SessionState {
     is_open: bool,
-    /// Whether the peer runs release 0.3.0, so that the session is its link.
-    is_bound_to_link: bool,
     half: Half,
     has_incoming_stream: bool,
     status_sent_at: Option<Instant>,
@@ -120,10 +116,6 @@ impl Links {
         let mut state = session.state.lock();
         if !state.is_open {
             return false;
-        }
-        if state.is_bound_to_link {
-            frame[0] = LinkFrameKind::Message as u8;
-            return self.send_frame(to, frame.into());
         }
         if let Some(frame) = state.half.push(frame) {
             // If the link is down, the frame is repeated when it comes up.
@@ -188,21 +180,11 @@ impl Links {
         let session = self.sessions.of(node);
         let _in_order = session.events.lock();
         let mut state = session.state.lock();
-        if state.is_open && !state.is_bound_to_link && self.supports(node, Capability::Sessions) {
+        if state.is_open {
             return self.repeat(node, &mut state);
         }
         drop(state);
-        self.close(node, &session, false);
         self.open(node, &session);
-    }
-
-    /// Ends a session that is bound to its link, which may have lost frames.
-    pub(super) fn end_link_bound_session(&self, node: NodeId) {
-        let session = self.sessions.of(node);
-        if session.state.lock().is_bound_to_link {
-            let _in_order = session.events.lock();
-            self.close(node, &session, false);
-        }
     }
 
     pub(super) fn set_has_incoming_stream(&self, node: NodeId, has_stream: bool) {
@@ -267,7 +249,6 @@ impl Links {
     fn open(&self, node: NodeId, session: &Session) {
         let mut state = session.state.lock();
         state.is_open = true;
-        state.is_bound_to_link = !self.supports(node, Capability::Sessions);
         self.send_status(node, &mut state);
         drop(state);
         self.notify(|service| service.session_began(node));
@@ -285,7 +266,7 @@ impl Links {
 
     /// A half is paired only after it has sent its status, so one that is not open is never paired.
     fn send_status(&self, to: NodeId, state: &mut SessionState) {
-        if state.is_open && !state.is_bound_to_link {
+        if state.is_open {
             state.status_sent_at = Some(Instant::now());
             let status = state.half.report(self.sessions.process, self.clock_ms());
             // If the link is down, another is sent when it comes up.

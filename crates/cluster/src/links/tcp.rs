@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use self::inbound::listen;
 use self::outbound::maintain_link;
-use super::handshake::{Capability, Secret};
+use super::handshake::Secret;
 use super::identity::NodeIdentity;
 use super::network::Network;
 use super::peer::{LinkConfig, Peer, Peers};
@@ -170,10 +170,10 @@ impl Transport for TcpTransport {
         self.peers.get(to).is_some_and(|peer| peer.has_linked())
     }
 
-    fn supports(&self, to: NodeId, capability: Capability) -> bool {
+    fn accepts_older_releases(&self, to: NodeId) -> bool {
         self.peers
             .get(to)
-            .is_some_and(|peer| peer.supports(capability))
+            .is_some_and(|peer| peer.accepts_older_releases())
     }
 
     fn nodes(&self) -> Vec<NodeId> {

@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::append_call::AppendCall;
 use super::log_retention::LogRetention;
 use super::pacing::DISTANT_FROM;
-use super::previous_release;
 use super::replica::Replica;
 use super::types::{Append, AppendResult, CallError, NotReachable, empty_append};
 use crate::group::NodeId;
@@ -152,7 +151,6 @@ impl<'a, S: Stream<Item = Append> + Unpin> AppendStream<'a, S> {
         }
         self.unanswered.len() < WINDOW_REQUESTS
             && self.unanswered.iter().map(|call| call.bytes).sum::<usize>() < WINDOW_BYTES
-            && !previous_release::reorders_appends(self.replica, self.to)
     }
 
     fn hold(&mut self, notice: Append) {

@@ -339,22 +339,10 @@ pub(super) struct Eligibility {
     pub(super) may_vote: bool,
 }
 
-impl Eligibility {
-    /// Also assumed of a member of release 0.3.0, which sends none.
-    pub(super) const FULL: Self = Self {
-        can_lead: true,
-        may_vote: true,
-    };
-}
-
 pub(super) fn read_append_reply(
     body: &[u8],
 ) -> postcard::Result<(Result<AppendReply, GroupStopped>, Eligibility)> {
-    let (reply, rest) = postcard::take_from_bytes(body)?;
-    Ok((
-        reply,
-        postcard::from_bytes(rest).unwrap_or(Eligibility::FULL),
-    ))
+    postcard::from_bytes(body)
 }
 
 /// A pre-vote or its reply, whose fields are in another order than those of a vote.

@@ -1,5 +1,5 @@
-//! Gets each batch without an id to the leader, in order: those of the metadata, and all while a node
-//! runs release 0.3.0. The others are `requests`. A batch is proposed locally if this node leads,
+//! Gets each batch without an id to the leader, in order. Those are the batches of the metadata,
+//! and all others are `requests`. A batch is proposed locally if this node leads,
 //! *forwarded* if another node does, and *held* while neither is possible.
 //!
 //! Batches are numbered in the order of submission. All forwarded batches that await an outcome

@@ -10,7 +10,6 @@ use super::encoding::{self, Encoded, GroupStopped, PreVote};
 use super::network::SnapshotPiece;
 use super::non_member;
 use super::pending::{ForwardedBatch, ProposalOutcome};
-use super::previous_release;
 use super::shared::GroupState;
 use super::snapshot_receive::{ReceivedSnapshot, SnapshotEnd};
 use super::spool::Spool;
@@ -271,11 +270,8 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     fn on_pre_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
-        let read = encoding::decode(&frame.body)
-            .map(|PreVote(request)| request)
-            .or_else(|_| previous_release::read_pre_vote(&self.replica, from, &frame.body));
-        let request = match read {
-            Ok(request) => request,
+        let request = match encoding::decode(&frame.body) {
+            Ok(PreVote(request)) => request,
             Err(error) => return log_decode_error(from, &error),
         };
         if let Err(error) = validation::check_vote_request(&request, self.replica.node()) {

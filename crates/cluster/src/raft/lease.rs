@@ -100,9 +100,13 @@ mod tests {
     #[test]
     fn only_voters_count_in_their_term_and_within_the_lease() {
         let (followers, voters) = (FollowerAcks::default(), BTreeSet::from([1, 2, 3]));
-        followers.accepted(4, 7, Instant::now(), Eligibility::FULL);
+        let eligibility = Eligibility {
+            can_lead: true,
+            may_vote: true,
+        };
+        followers.accepted(4, 7, Instant::now(), eligibility);
         assert!(!followers.has_quorum(&voters, 1, 7, Duration::MAX));
-        followers.accepted(2, 7, Instant::now(), Eligibility::FULL);
+        followers.accepted(2, 7, Instant::now(), eligibility);
         assert!(followers.has_quorum(&voters, 1, 7, Duration::MAX));
         assert!(!followers.has_quorum(&voters, 1, 8, Duration::MAX));
         assert!(!followers.has_quorum(&voters, 1, 7, Duration::ZERO));

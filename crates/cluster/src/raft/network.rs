@@ -22,7 +22,6 @@ use super::append_stream::{AppendStream, LINK_FULL_PAUSE};
 use super::encoding::{self, GroupStopped, PreVote};
 use super::heartbeats::Heartbeats;
 use super::log_retention::LogRetention;
-use super::previous_release;
 use super::replica::Replica;
 use super::transfer_state;
 use super::types::{
@@ -160,7 +159,7 @@ impl MemberClient {
         self.send_piece(call.0, &SnapshotPiece::Begin { vote, meta })
             .await?;
         let requests = self.replica.log.inspect(|state| state.requests.clone());
-        // There are none while a node runs release 0.3.0.
+        // The metadata group has none.
         if !requests.is_empty() {
             self.send_piece(call.0, &SnapshotPiece::Requests(requests))
                 .await?;
@@ -254,10 +253,8 @@ impl NetVote<TypeConfig> for MemberClient {
         let body = self
             .call(LinkFrameKind::PreVote, body, option.hard_ttl())
             .await?;
-        let reply = encoding::decode(&body)
-            .map(|PreVote(reply)| reply)
-            .or_else(|_| previous_release::read_pre_vote_reply(&body))
-            .map_err(|error| NetworkError::new(&error))?;
+        let PreVote::<VoteResponse>(reply) =
+            encoding::decode(&body).map_err(|error| NetworkError::new(&error))?;
         let vote = self.replied_vote(reply.vote, own)?;
         Ok(VoteResponse { vote, ..reply })
     }
@@ -271,7 +268,7 @@ impl NetTransferLeader<TypeConfig> for MemberClient {
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, CallError> {
         if *request.to_node_id() == self.to.0 {
-            let body = previous_release::write_timeout_now(request.from_leader().leader_id.term);
+            let body = transfer_state::write_timeout_now(request.from_leader().leader_id.term);
             let body = body.map_err(|error| NetworkError::new(&error))?;
             self.replica
                 .send(self.to, LinkFrameKind::TimeoutNow, 0, &body);

@@ -251,16 +251,6 @@ impl SalvagedLog {
         (self.last, self.may_lack_end, self.may_lack_vote) = (self.whole(), false, true);
     }
 
-    /// Gives up the whole log, so that a leader sends its state. The caller removes the checkpoint.
-    pub fn clear(&mut self) {
-        self.state = GroupCheckpoint {
-            vote: self.state.vote,
-            ..GroupCheckpoint::default()
-        };
-        self.copies.clear();
-        self.cut();
-    }
-
     /// Returns the journal records of the newest whole log. They replace any earlier ones.
     pub fn records(&self) -> Result<Vec<(LogStreamId, u64, Bytes)>, LogError> {
         let (stream, whole) = (self.stream, self.whole().map(|whole| whole.0));

@@ -90,8 +90,12 @@ pub(super) fn write_vote(request: &VoteRequest) -> Result<Vec<u8>, postcard::Err
     }
 }
 
-/// Decodes `TimeoutNow`, and returns the permit's term. The flag that `previous_release` adds is
-/// ignored, so that the next release need not send it.
+/// Encodes `TimeoutNow` with the permit's term.
+pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, postcard::Error> {
+    postcard::to_stdvec(&term)
+}
+
+/// Decodes `TimeoutNow`, and returns the permit's term. Release 0.4.0 appends a flag, which is ignored.
 pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, postcard::Error> {
     postcard::from_bytes(body)
 }
@@ -120,6 +124,7 @@ mod tests {
 
     #[test]
     fn timeout_now_needs_only_its_term() {
+        assert_eq!(write_timeout_now(4), Ok(vec![4]));
         assert_eq!(read_timeout_now(&[4, 1]), Ok(4));
         assert_eq!(read_timeout_now(&[4]), Ok(4));
         assert!(read_timeout_now(&[]).is_err());

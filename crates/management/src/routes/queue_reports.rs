@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use broker_core::metadata::{Feature, QueueId};
+use broker_core::metadata::QueueId;
 use management_api::{ConnectionDetails, Queue, QueueFigures, QueueFlow};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -41,8 +41,7 @@ pub(crate) struct QueueReport {
     blocked: Readings,
     /// Set by the queue's leader.
     figures: Option<QueueFigures>,
-    /// Set by the node that has the connection of an exclusive queue. Release 0.3.0 does not send it.
-    #[serde(default)]
+    /// Set by the node that has the connection of an exclusive queue.
     owner: Option<ConnectionDetails>,
 }
 
@@ -190,12 +189,7 @@ pub(crate) fn local_owners(api: &Api, queues: &[QueueId]) -> Vec<(QueueId, Conne
 
 /// Returns the owners of these queues on the other nodes that respond.
 pub(super) async fn remote_owners(api: &Api, queues: Vec<QueueId>) -> Owners {
-    // A node of release 0.3.0 would log a warning for each query.
-    let is_upgraded = api
-        .broker()
-        .metadata()
-        .has_feature(Feature::CompatibleDeclarations);
-    if queues.is_empty() || !is_upgraded {
+    if queues.is_empty() {
         return Owners::new();
     }
     let replies = peers::ask_all(api, OwnersQuery(queues)).await;

@@ -39,7 +39,6 @@ async fn begin(State(api): State<Api>, body: Body) -> Result<StatusCode> {
     match api.broker().resize(target).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(why @ ResizeError::NoMember) => Err(ApiError::bad_request(why.to_string())),
-        Err(why @ ResizeError::UpgradePending) => Err(ApiError::Unavailable(why.to_string())),
         Err(ResizeError::Refused(refusal)) => Err(refusal.into()),
     }
 }

@@ -31,7 +31,7 @@ async fn start(State(api): State<Api>) -> Result<Json<Vec<Value>>> {
     }
     Err(ApiError::Unavailable(format!(
         "the scrub has started on all nodes except {}, which did not respond; check that each \
-         runs release 0.4.0 or later, and try again",
+         runs, and try again",
         silent.join(", ")
     )))
 }
@@ -43,9 +43,7 @@ async fn on_all_nodes(api: &Api, start: bool) -> (Vec<Value>, Vec<String>) {
     for node in api.broker().cluster_nodes() {
         if api.broker().cluster_node() == Some(node.node) {
             rows.push(run_local(api, start));
-        } else if api.broker().peer_can_scrub(node.node)
-            && let Ok([row]) = peers::ask(api, node.node, queries::Scrub { start }).await
-        {
+        } else if let Ok([row]) = peers::ask(api, node.node, queries::Scrub { start }).await {
             rows.push(row);
         } else {
             rows.push(json!({"node": node.name, "number": node.node, "state": "unknown"}));

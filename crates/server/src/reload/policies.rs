@@ -128,8 +128,8 @@ impl Reloader<'_> {
             .metadata()
             .has_file_policies(&state.policies, &state.defaults)
         {
-            // The files of a node of release 0.3.0 change the policies without a new revision. That is
-            // recorded before the policies change, possibly just now.
+            // Another node's revision has its own report. It is recorded before the policies change,
+            // possibly just now.
             if !self.revisions.differs(FileSet::Policies) {
                 let summary = "this node's policy files are no longer in effect";
                 self.report_policy_errors(

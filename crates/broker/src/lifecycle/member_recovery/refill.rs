@@ -81,7 +81,7 @@ impl Holes {
 pub(super) struct Refill {
     queue: Arc<QueueRecord>,
     is_delay_store: bool,
-    pub(super) stream: LogStreamId,
+    stream: LogStreamId,
     checkpoint: QueueCheckpoint,
     /// The ids of each segment of this node.
     spans: Vec<(u32, RangeInclusive<u64>)>,

@@ -104,20 +104,6 @@ impl Round<'_> {
         ends.collect()
     }
 
-    /// Returns whether all other voters are intact, and some run release 0.3.0. That release does
-    /// not start with a damaged journal, and can supply a member only as its leader.
-    pub(super) fn must_rely_on_leader(&self, stream: LogStreamId) -> bool {
-        let reports = self.reports(stream);
-        let silent = reports.silent_voters();
-        !silent.is_empty()
-            && silent
-                .iter()
-                .all(|node| self.links.runs_previous_release(NodeId(*node)))
-            && reports
-                .replies()
-                .all(|(node, own)| node == self.me || own.is_whole())
-    }
-
     /// Fetches the missing entries above the index `after` of the log that ends with `last`, newest
     /// first. Returns the index of the first one that is still missing, or 0.
     pub(super) fn fetch_entries(
@@ -178,7 +164,7 @@ impl Round<'_> {
         }
         let reports = self.reports(stream);
         tracing::debug!(stream = stream.0, ?reports, "compared the members' logs");
-        if self.own_report(stream).is_whole() || self.must_rely_on_leader(stream) {
+        if self.own_report(stream).is_whole() {
             return Ok(());
         }
         // A silent member may have the missing entry, and need those that a cut would give up.

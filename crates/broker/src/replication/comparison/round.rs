@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use broker_core::metadata::{GroupId, QueueId};
-use cluster::{Capability, NodeId, ReplicaGroup};
+use cluster::{NodeId, ReplicaGroup};
 
 use super::correction::Corrections;
 use super::digest::{ALL_KEYS, Page};
@@ -55,7 +55,7 @@ pub(super) fn run(replication: &Replication, group: GroupId, notifies: bool) -> 
         let index = round.log_end()?;
         round.ask(me, index, &[])?;
         for &node in members.iter().filter(|node| **node != me) {
-            if links.is_responsive(node) && links.supports(node, Capability::MessageRepair) {
+            if links.is_responsive(node) {
                 match round.ask(node, index, &[]) {
                     Some(_) => round.nodes.push(node),
                     None => has_lagging = true,
@@ -99,13 +99,7 @@ impl Round<'_> {
     }
 
     fn log_end(&self) -> Option<u64> {
-        let (leader, links) = (
-            self.replication.group(self.group)?.leader()?,
-            &self.replication.links,
-        );
-        if leader != self.replication.me() && !links.supports(leader, Capability::MessageRepair) {
-            return None;
-        }
+        let leader = self.replication.group(self.group)?.leader()?;
         match self.call(leader, ReplicaCall::LogEnd)? {
             ReplicaResponse::LogEnd(index) => Some(index),
             _ => None,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use broker_core::Millis;
 use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ChannelId, EntryId};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 
 use super::Failover;
 use super::resync::{is_in_group, local_channels};
@@ -56,9 +56,6 @@ impl Failover {
         group: GroupId,
         leader: NodeId,
     ) {
-        if leader != replication.me() && !replication.links.supports(leader, Capability::Sessions) {
-            return;
-        }
         let now = Millis(replication.links.clock_ms());
         for channel in local_channels(replication.context()) {
             let mut by_queue: BTreeMap<QueueId, Vec<(u64, u64)>> = BTreeMap::new();

@@ -30,7 +30,7 @@ use crate::format::ids::stream_of;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueDriver};
 use crate::replication::Replication;
-use crate::replication::protocol::{Wire, WireCause};
+use crate::replication::protocol::{Wire, WireCause, WireSettlement};
 
 /// How long a new leader waits for a node that does not respond.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -274,11 +274,7 @@ impl Failover {
         let absent = resync.absent.lock().clone();
         for (node, requested_at) in absent {
             let is_member = replication.membership.address(node).is_some();
-            if !replication.has_epochs()
-                || !is_member
-                || replication.is_refusing(node)
-                || replication.epoch_of(node).has_ended
-            {
+            if !is_member || replication.is_refusing(node) || replication.epoch_of(node).has_ended {
                 resync.absent.lock().remove(&node);
             } else if requested_at.is_none_or(|at| at.elapsed() >= REQUEST_INTERVAL)
                 && replication.links.is_connected(node)
@@ -419,7 +415,7 @@ impl Failover {
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
-            let how = replication.wire_settlement(leader, how);
+            let how = WireSettlement::of(how);
             let settled = Wire::ReplaySettlements {
                 queue,
                 entries,

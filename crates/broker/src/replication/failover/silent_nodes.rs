@@ -95,10 +95,7 @@ impl Failover {
         });
         for node in replication.other_nodes() {
             let silence = replication.silent_for(node);
-            if silence < PAUSE_AFTER
-                || !replication.has_epochs()
-                || !replication.links.has_session(node)
-            {
+            if silence < PAUSE_AFTER || !replication.links.has_session(node) {
                 continue;
             }
             let queues = paused

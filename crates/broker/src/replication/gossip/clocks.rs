@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use broker_core::metadata::GroupId;
-use cluster::{Capability, Links, NodeId};
+use cluster::{Links, NodeId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ struct MonitorState {
     own_offset_ms: Option<i64>,
     /// The current reading of each other node, and when it arrived.
     readings: BTreeMap<NodeId, (Reading, Instant)>,
-    /// The number of nodes, including this one. It is 0 while a node runs 0.3.0.
+    /// The number of nodes, including this one.
     nodes: usize,
     /// The offset at which the clock was last accepted, unless it has been off since.
     verified_offset_ms: Option<i64>,
@@ -123,14 +123,7 @@ impl ClockMonitor {
 
     /// Like [`ClockMonitor::tick`], with a new reading.
     fn update(&self, host: &impl Host, received: Option<(NodeId, Reading)>) -> bool {
-        let (links, peers) = (host.links(), host.peers());
-        let is_old =
-            |node: &NodeId| links.has_linked(*node) && !links.supports(*node, Capability::Sessions);
-        let nodes = if peers.iter().any(is_old) {
-            0
-        } else {
-            peers.len() + 1
-        };
+        let peers = host.peers();
         let mut state = self.0.lock();
         let (now, before) = (Instant::now(), state.ahead_ms);
         state.observe_own_clock(now, clock::offset_ms());
@@ -138,7 +131,7 @@ impl ClockMonitor {
             state.readings.insert(node, (reading, now));
         }
         state.readings.retain(|node, _| peers.contains(node));
-        state.judge_own_clock(now, nodes);
+        state.judge_own_clock(now, peers.len() + 1);
         let fence: &ClockFence = &host.engine().context.leaders.clock;
         fence.set(state.trusted_clock(), state.exempt_groups());
         let is_urgent = state.urgent_until.is_some_and(|end| now < end);
@@ -151,10 +144,8 @@ impl ClockMonitor {
 
 /// Answers a latency probe with the time of this node's clock.
 pub(super) fn on_probe(links: &Links, from: NodeId, sent_ms: u64) {
-    if links.supports(from, Capability::Sessions) {
-        let now_ms = clock::now().0;
-        send_urgent(links, from, &Wire::ClockReport { sent_ms, now_ms });
-    }
+    let now_ms = clock::now().0;
+    send_urgent(links, from, &Wire::ClockReport { sent_ms, now_ms });
 }
 
 /// Converts a peer's time, which it read at some point of a round trip that ended at `own_ms`.
@@ -199,9 +190,6 @@ impl MonitorState {
     }
 
     fn verdict_on(&self, reading: Reading) -> Verdict {
-        if self.nodes == 0 {
-            return Verdict::Accepted;
-        }
         let others = self.readings.values().map(|(other, _)| *other);
         let all = Vec::from_iter(others.chain([self.own_reading()]));
         judge(reading, &all, self.nodes)

@@ -18,8 +18,7 @@ pub(super) fn advance(
 ) -> Option<MemberChange> {
     let is_enlarged = this.engine.metadata.read().membership().is_enlarged(number);
     match wanted {
-        // Without epochs, a node may run release 0.3.0, which cannot read the record.
-        Some(MemberChange::Add(_)) if !is_enlarged && this.has_epochs() => {
+        Some(MemberChange::Add(_)) if !is_enlarged => {
             let group = this.group(number)?;
             if group.status().members.len() < this.membership.effective_group_size(this, None) {
                 return wanted;

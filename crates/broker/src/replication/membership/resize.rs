@@ -27,10 +27,7 @@ pub(in crate::replication) async fn run_resize_task(weak: Weak<Replication>) {
     while let Some(replication) = weak.upgrade() {
         replication.membership.observe_starts(&replication);
         let mut interval = IDLE_INTERVAL;
-        if replication.has_epochs()
-            && !replication.context().is_starting()
-            && replication.lease.is_up_to_date()
-        {
+        if !replication.context().is_starting() && replication.lease.is_up_to_date() {
             let view = ResizeView::of(&replication);
             view.move_replica();
             if view.coordinate().await || view.resize.is_spreading() {

@@ -1,17 +1,59 @@
-//! Switches a cluster to the current metadata rules and features once all its nodes know them.
+//! Switches a cluster on the data of an earlier release to the current metadata rules and features.
 //!
-//! Every node that can link with this one knows those of 0.3.0. One that has not linked may run an
-//! older release, and still receive the log from a node of a release in between.
+//! Every node that can link with this one knows them. But one that has not linked may run an older
+//! release, and still receive the log from a node of the previous release. It would skip the changes
+//! that it cannot read, and so give later queues other ids.
 
-use std::sync::atomic::Ordering;
-
+use broker_core::Refusal;
 use broker_core::metadata::{Feature, MetadataChange};
-use cluster::Capability;
+use cluster::NodeId;
 
 use super::Membership;
 use crate::replication::Replication;
 
+/// Why a starting node has not enabled epochs yet.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum UpgradeObstacle {
+    #[error(
+        "the cluster has not finished its upgrade to 0.4.0, because node {} has not linked and may \
+         run an older release. Start it on 0.4.0 or later, or forget it, or upgrade node {} to this \
+         release too",
+        unlinked.0,
+        previous.0
+    )]
+    ThreeReleases { unlinked: NodeId, previous: NodeId },
+    #[error("failed to enable the features of this release: {0}")]
+    Refused(#[from] Refusal),
+}
+
 impl Membership {
+    /// Enables the feature that brings epochs and request ids, and that precedes the other upgrades. A
+    /// node does not serve without it, so a majority is enough unless a node of the previous release
+    /// could pass it on.
+    pub(crate) async fn enable_epochs(
+        &self,
+        replication: &Replication,
+    ) -> Result<(), UpgradeObstacle> {
+        let feature = Feature::CompatibleDeclarations;
+        if self.has_feature(replication, feature) {
+            return Ok(());
+        }
+        let (links, others) = (&replication.links, replication.other_nodes());
+        if let Some(&unlinked) = others.iter().find(|node| !links.has_linked(**node))
+            && let Some(&previous) = others
+                .iter()
+                .find(|node| links.accepts_older_releases(**node))
+        {
+            // A node that is starting cannot serve the other nodes' clients as their leader.
+            self.start_transfers(replication);
+            return Err(UpgradeObstacle::ThreeReleases { unlinked, previous });
+        }
+        replication
+            .apply(&MetadataChange::EnableFeature { feature })
+            .await?;
+        Ok(())
+    }
+
     /// Proposes the upgrade of the rules if it is still due and this node has linked with all
     /// others, so that none of them still runs release 0.1.0. The cluster must have its id first,
     /// because the id keeps such a node from linking with one of release 0.2.0.
@@ -23,60 +65,27 @@ impl Membership {
         {
             return;
         }
-        if self.enable_compatible_declarations(replication).await
-            && let Err(refusal) = replication.apply(&MetadataChange::UpgradeRules).await
-        {
+        if let Err(refusal) = replication.apply(&MetadataChange::UpgradeRules).await {
             tracing::warn!(%refusal, "failed to switch the cluster to the rules of this release; retrying");
         }
     }
 
-    /// Proposes the features that are not enabled yet, once this node has linked with all others.
+    /// Proposes the remaining feature if it is still due and this node has linked with all others.
     /// Nodes that differ in `quorum.groups` do not finish their upgrade.
     pub(crate) async fn enable_features(&self, replication: &Replication) {
+        let feature = Feature::MessageAccounting;
         if replication.has_linked_with_all()
-            && self.enable_compatible_declarations(replication).await
-            && !self.has_feature(replication, Feature::MessageAccounting)
+            && !self.has_feature(replication, feature)
             && self.group_conflicts(replication).is_empty()
-        {
-            self.enable(replication, Feature::MessageAccounting).await;
-        }
-    }
-
-    /// Proposes the feature that precedes the other upgrades, unless a node runs release 0.3.0.
-    /// Returns false if the proposal has failed.
-    async fn enable_compatible_declarations(&self, replication: &Replication) -> bool {
-        let supports = |node| {
-            replication
-                .links
-                .supports(node, Capability::CompatibleDeclarations)
-        };
-        self.has_feature(replication, Feature::CompatibleDeclarations)
-            || !replication.other_nodes().into_iter().all(supports)
-            || self
-                .enable(replication, Feature::CompatibleDeclarations)
+            && let Err(refusal) = replication
+                .apply(&MetadataChange::EnableFeature { feature })
                 .await
+        {
+            tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
+        }
     }
 
     fn has_feature(&self, replication: &Replication, feature: Feature) -> bool {
         replication.engine.metadata.read().has_feature(feature)
-    }
-
-    async fn enable(&self, replication: &Replication, feature: Feature) -> bool {
-        let applied = replication
-            .apply(&MetadataChange::EnableFeature { feature })
-            .await;
-        if let Err(refusal) = &applied {
-            tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
-        }
-        applied.is_ok()
-    }
-
-    /// Refuses new links with nodes that lack an enabled feature. They would skip the changes that
-    /// they cannot read, and so give later queues other ids.
-    pub(in crate::replication) fn require_enabled_features(&self, replication: &Replication) {
-        if self.has_feature(replication, Feature::CompatibleDeclarations) {
-            self.identity().require(Capability::CompatibleDeclarations);
-            replication.has_epochs.store(true, Ordering::Release);
-        }
     }
 }

@@ -24,8 +24,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 pub(in crate::replication) async fn run(replication: Weak<Replication>) {
     while let Some(this) = replication.upgrade() {
         this.membership.observe_starts(&this);
-        // Without epochs, a node may run release 0.3.0, which cannot read a location.
-        if !this.context().is_starting() && this.has_epochs() && this.lease.is_up_to_date() {
+        if !this.context().is_starting() && this.lease.is_up_to_date() {
             record_location(&this).await;
             if let Some(ReplicaMove { group, from, to }) = next_move(&this)
                 && this.membership.can_vote(to)

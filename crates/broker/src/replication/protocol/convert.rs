@@ -111,17 +111,6 @@ impl WireMessage {
         }
     }
 
-    /// Returns the message in the form used for publishing.
-    pub(in crate::replication) fn as_new_message(&self) -> NewMessage<'_> {
-        NewMessage {
-            exchange: &self.exchange,
-            routing_key: self.routing_key.key(),
-            properties: &self.properties,
-            body: &self.body,
-            ..NewMessage::EMPTY
-        }
-    }
-
     pub(in crate::replication) fn view(&self) -> MessageView<'_> {
         MessageView {
             exchange: &self.exchange,

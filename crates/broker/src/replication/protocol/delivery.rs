@@ -3,8 +3,8 @@
 //! Deliveries are most of the traffic outside Raft. The bytes are those of the general encoding in
 //! `protocol`, which would allocate and copy each part of the message at both ends.
 //!
-//! A node with `Capability::Sessions` also reads a *run*: small deliveries that follow each other in
-//! one message, and so share its buffer, its number and its checksum.
+//! A *run* consists of small deliveries that follow each other in one message, and so share
+//! its buffer, its number and its checksum.
 
 use bytes::Bytes;
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! The messages of `salvage`. They need `Capability::MessageRepair`.
+//! The messages of `salvage`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -32,7 +32,6 @@ pub(super) fn is_valid(message: &Wire) -> bool {
             response: CallResponse::Fetched { entry, message, .. },
             ..
         } => is_valid_delivery(*entry, &message.view()),
-        Wire::DirectReplyTo { message, .. } => has_short_names(&message.view()),
         Wire::Settle { entries, .. }
         | Wire::ReplaySettlements { entries, .. }
         | Wire::ReplayRequeues { entries, .. }
@@ -168,8 +167,10 @@ mod tests {
                 index: 1,
                 nodes: vec![NodeId(node)],
             }),
-            (255, |len| Wire::DirectReplyTo {
-                name: String::new(),
+            (255, |len| Wire::Deliver {
+                consumer: 1,
+                entry: 1,
+                redelivered: false,
                 message: WireMessage {
                     exchange: String::new(),
                     routing_key: WireKey::of(RoutingKey::new(&vec![0xFF; len as usize])),

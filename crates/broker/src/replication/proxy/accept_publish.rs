@@ -205,7 +205,7 @@ impl Proxy {
     ) {
         let (number, batch) = (received.number, &received.payload[..]);
         // A home that is cut off keeps the messages of a deleted queue (`engine::unleased`).
-        let is_unleased = replication.has_epochs() && replication.lease.is_catching_up();
+        let is_unleased = replication.lease.is_catching_up();
         // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(RemoteBatchReceipt {
             replication: replication.weak_self.clone(),

@@ -93,10 +93,9 @@ impl Attachment {
     /// Returns whether a delivery from `node` is accepted.
     ///
     /// A delivery that was in flight when the consumer moved was not reported as unacknowledged. It
-    /// is ignored, because the current leader delivers it again in its original order. One that
-    /// `is_settled` when it is sent is always accepted, because it arrives only once.
-    fn accepts_from(&self, node: NodeId, is_settled: bool) -> bool {
-        is_settled || self.is_attached_to(node) || !self.was_attached
+    /// is ignored, because the current leader delivers it again in its original order.
+    fn accepts_from(&self, node: NodeId) -> bool {
+        self.is_attached_to(node) || !self.was_attached
     }
 
     /// Returns whether the consumer is attached to `node` and no other attach is in progress.

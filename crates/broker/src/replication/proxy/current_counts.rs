@@ -97,10 +97,6 @@ impl Proxy {
         if node == replication.me() {
             return Some(self.serve_current_counts(replication, queues));
         }
-        // Release 0.3.0 does not know the call.
-        if !replication.has_epochs() {
-            return None;
-        }
         let call = Call::CurrentCounts(queues.to_vec());
         let time_limit = Duration::from_millis(PEER_QUERY_MS_MAX);
         replication

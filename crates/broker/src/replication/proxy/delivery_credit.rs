@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 
 use broker_core::flow::{DeliveryWindow, IN_FLIGHT_EXEMPT_BYTES, delivery_window_bytes};
 use broker_core::queue::{ChannelId, ConsumerId, Pause};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use parking_lot::Mutex;
 
 use super::Proxy;
@@ -66,14 +66,10 @@ impl Proxy {
         result
     }
 
-    /// Counts deliveries that have been sent. The window of a node of release 0.3.0 never closes.
+    /// Counts deliveries that have been sent.
     pub(super) fn record_delivered(&self, replication: &Replication, to: NodeId, bytes: u64) {
-        match self.with_window(replication, to, |window| window.record_sent(bytes)) {
-            Some(total) if replication.links.supports(to, Capability::Sessions) => {
-                replication.send_to(to, &Wire::DeliveredBytes(total));
-            }
-            Some(_) => self.with_window(replication, to, DeliveryWindow::reopen),
-            None => {}
+        if let Some(total) = self.with_window(replication, to, |window| window.record_sent(bytes)) {
+            replication.send_to(to, &Wire::DeliveredBytes(total));
         }
     }
 
@@ -85,8 +81,7 @@ impl Proxy {
         wait: &MemoryWait,
     ) -> bool {
         let bytes = wait.bytes + DELIVERY_OVERHEAD_BYTES;
-        let has_credit = self.with_window(replication, node, |window| window.take(channel, bytes))
-            || !replication.links.supports(node, Capability::Sessions);
+        let has_credit = self.with_window(replication, node, |window| window.take(channel, bytes));
         if !has_credit {
             replication.send_to(
                 node,

@@ -13,8 +13,8 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::RemovalReason;
 use bytes::Bytes;
 use cluster::{
-    AppliedObserver, Batch, CallIds, Capability, GroupStatus, MemberChange, MemberError, NodeId,
-    ProposeError, ReplicaGroup, Role,
+    AppliedObserver, Batch, CallIds, GroupStatus, MemberChange, MemberError, NodeId, ProposeError,
+    ReplicaGroup, Role,
 };
 use parking_lot::{Mutex, RwLock};
 
@@ -88,16 +88,10 @@ impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
         let mut waiting = published.waiting.lock();
         // Send under the lock, so that the response cannot be handled before the batch is
         // registered.
-        let batch = payload.clone();
-        let message = if this.links.supports(self.to, Capability::Sessions) {
-            let now_ms = clock::now().0;
-            Wire::TimedPublish {
-                now_ms,
-                number,
-                batch,
-            }
-        } else {
-            Wire::Publish { number, batch }
+        let message = Wire::TimedPublish {
+            now_ms: clock::now().0,
+            number,
+            batch: payload.clone(),
         };
         if !this.send_to(self.to, &message) {
             drop(waiting);
@@ -217,8 +211,7 @@ impl Proxy {
         let has_stopped = replication.is_refusing(node)
             && replication.lease.is_up_to_date()
             && !replication.lease.was_cut_off_recently();
-        let is_gone = replication.has_epochs()
-            && (has_restarted || has_stopped || replication.epoch_of(node).has_ended);
+        let is_gone = has_restarted || has_stopped || replication.epoch_of(node).has_ended;
         let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
         let publishes = commands.filter_map(|command| match command {
             BatchCommand::Publish { targets, .. } => Some(targets),

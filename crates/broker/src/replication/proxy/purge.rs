@@ -5,7 +5,7 @@
 //! be committed before its own, so it knows whether the purge has run, and answers with its count.
 //!
 //! A classic queue has one leader, and its session carries the request once. Such a purge is never
-//! repeated, and neither is any while a node runs release 0.3.0.
+//! repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl Proxy {
         replication: &Arc<Replication>,
         queue: &Arc<Queue>,
     ) -> Result<u64, Refusal> {
-        let is_logged = queue.driver.is_replicated() && replication.has_epochs();
+        let is_logged = queue.driver.is_replicated();
         let (request, mut attempts) = (rand::random(), replication.attempts_for(queue));
         let call = |attempts: &Attempts| match attempts.unanswered_for() {
             unanswered if is_logged => Some(Call::LoggedPurge {
@@ -88,9 +88,8 @@ impl Proxy {
         queue: &Queue,
         attempts: &mut Attempts,
     ) {
-        let may_run = attempts.unanswered_for().is_some()
-            && matches!(queue.driver, QueueDriver::Remote(_))
-            && replication.has_epochs();
+        let may_run =
+            attempts.unanswered_for().is_some() && matches!(queue.driver, QueueDriver::Remote(_));
         while may_run
             && !replication.is_refusing(queue.home)
             && !replication.is_stopping()

@@ -132,16 +132,13 @@ impl Proxy {
     }
 
     /// Returns the deduplication keys that the queue's leader has for these messages. Returns `None`
-    /// if the queue is gone, or if that leader may run release 0.3.0, which cannot be asked.
+    /// if the queue is gone.
     pub(crate) async fn deduplication_keys(
         &self,
         replication: &Replication,
         queue: &Queue,
         entries: &[u64],
     ) -> Result<Option<Vec<KeyHash>>, Refusal> {
-        if !replication.has_epochs() {
-            return Ok(None);
-        }
         let mut keys = Vec::new();
         for part in entries.chunks(KEYS_PER_CALL_MAX) {
             let call = Call::DeduplicationKeys(part.to_vec());
@@ -182,12 +179,8 @@ impl Proxy {
                 .leader_counts(replication, queue, Call::PrepareDelete { unused, empty })
                 .await;
         }
-        // The leader publishes its dead letters first. One of release 0.3.0 would close the queue instead.
-        let call = if replication.has_epochs() {
-            Call::PrepareDelete { unused, empty }
-        } else {
-            Call::Counts
-        };
+        // The leader publishes its dead letters first.
+        let call = Call::PrepareDelete { unused, empty };
         let counts = match replication.queue_leader(queue) {
             // A queue can be deleted even if its node is down.
             Leader::Remote(node) => match replication.call(node, queue.id, call.clone()).await {
@@ -327,12 +320,8 @@ impl Proxy {
                     let redeliveries = &replication.context().redeliveries;
                     redeliveries.record_remote(queue, channel.id, entry, &message.properties);
                 }
-            } else if self.uses_receipts(replication, *leader) {
-                self.send_receipt(replication, queue, channel.id, &[entry]);
             } else {
-                replication
-                    .failover
-                    .record_no_ack_deliveries(replication, queue, &[entry], None);
+                self.send_receipt(replication, queue, channel.id, &[entry]);
             }
         }
         Ok(match response.map(|(_, response)| response) {

@@ -1,13 +1,12 @@
 //! Acknowledges, on behalf of clients that send no acks, the deliveries that another node has made.
 //!
 //! That node keeps such a message until its *receipt* arrives, so the message is not lost if it never
-//! gets here. A node of release 0.3.0 removes it when it is sent.
+//! gets here.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use broker_core::queue::{ChannelId, EntryId, Settlement};
-use cluster::{Capability, NodeId};
 use parking_lot::Mutex;
 
 use super::Proxy;
@@ -45,15 +44,6 @@ impl Receipts {
 }
 
 impl Proxy {
-    /// Returns whether deliveries without acks between this node and the other have receipts.
-    pub(in crate::replication) fn uses_receipts(
-        &self,
-        replication: &Replication,
-        node: NodeId,
-    ) -> bool {
-        replication.links.supports(node, Capability::Sessions)
-    }
-
     /// Sends the pending receipts. Call it before a consumer or a channel is detached or attached again.
     #[inline]
     pub(in crate::replication) fn flush_receipts(&self, replication: &Replication) {

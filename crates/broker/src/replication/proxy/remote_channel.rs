@@ -13,7 +13,7 @@ use broker_core::flow::ClientFlow;
 use broker_core::metadata::{ConnectionId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, Pause, ReturnCause, TimedOut, TimeoutAction};
 use broker_core::{UserName, VhostName};
-use cluster::{Capability, NodeId};
+use cluster::NodeId;
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
 use smallvec::SmallVec;
@@ -86,18 +86,12 @@ impl Outbox for RemoteOutbox {
 }
 
 impl RemoteOutbox {
-    /// Sends deliveries in order, and in runs if the node can read those.
+    /// Sends deliveries in order, and small ones in runs.
     fn send_deliveries(&self, replication: &Replication, mut rest: &[Delivery<'_>]) {
         let links = &replication.links;
-        let uses_runs = rest.len() > 1 && links.supports(self.to, Capability::Sessions);
         let mut delivered_bytes = 0;
         while !rest.is_empty() {
-            let count = if uses_runs {
-                Delivery::run_len(rest)
-            } else {
-                1
-            };
-            let (run, after) = rest.split_at(count);
+            let (run, after) = rest.split_at(Delivery::run_len(rest));
             let bytes: usize = run.iter().map(Delivery::bytes_max).sum();
             let write = |frame: &mut Vec<u8>| run.iter().for_each(|one| one.write(frame));
             if !links.write_session_message(self.to, bytes, write) {
@@ -214,7 +208,7 @@ impl RemoteChannels {
                 let mut deferred = Deferred::default();
                 engine.detach_from(queue, *channel, ReturnCause::NodeDown, &mut deferred);
                 // This node may be the one that is cut off, and the consumers may come back.
-                if let Some(why) = deferred.delete_reason.take_if(|_| replication.has_epochs()) {
+                if let Some(why) = deferred.delete_reason.take() {
                     replication.postpone_deletion(queue, why);
                 }
                 engine.run_deferred(queue, deferred);

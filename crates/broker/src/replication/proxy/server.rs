@@ -18,7 +18,7 @@ use crate::replication::membership::replicas::local_replica_status;
 use crate::replication::protocol::{
     AttachRequest, Call, CallResponse, Wire, WireError, WireMessage,
 };
-use crate::replication::rpc::{GetRequest, Leader};
+use crate::replication::rpc::Leader;
 use crate::replication::{Replication, salvage};
 
 impl Proxy {
@@ -72,15 +72,8 @@ impl Proxy {
                 });
             }
             call => {
-                let get = GetRequest::of(queue, &call);
                 let response = self.serve_call(replication, from, queue, call);
-                let requeue = get.and_then(|get| get.requeue(&response));
-                // A call of release 0.3.0 can arrive while the link in the other direction is down.
-                if !replication.send_to(from, &Wire::Response { number, response })
-                    && let Some(requeue) = requeue
-                {
-                    replication.dispatch_message(from, requeue);
-                }
+                replication.send_to(from, &Wire::Response { number, response });
             }
         }
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::Proxy;
 use crate::queue::Queue;
 use crate::replication::Replication;
-use crate::replication::protocol::Wire;
+use crate::replication::protocol::{Wire, WireSettlement};
 use crate::replication::proxy::registry::Attachments;
 use crate::replication::rpc::Leader;
 
@@ -160,7 +160,7 @@ impl Proxy {
                 queue: queue.id,
                 channel_id: settle.channel,
                 entries: settle.entries.iter().map(|entry| entry.0).collect(),
-                how: replication.wire_settlement(node, settle.how),
+                how: WireSettlement::of(settle.how),
             },
         );
         if is_sent {

@@ -57,7 +57,6 @@ pub(super) fn install_metadata(
     context.firehose.update(&engine.metadata.read());
     context.stats.audit.update(&engine.metadata.read());
     replication.membership.refresh_nodes(replication);
-    replication.membership.require_enabled_features(replication);
     replication
         .membership
         .adopt_group_count(&replication.engine);

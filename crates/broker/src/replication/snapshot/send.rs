@@ -20,7 +20,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use broker_core::{QueueName, Timestamp, VhostName};
 use bytes::Bytes;
-use cluster::{Capability, NodeId, Scratch, SnapshotMachine};
+use cluster::{NodeId, Scratch, SnapshotMachine};
 use serde::{Deserialize, Serialize};
 use storage::{SegmentBuffer, StorageError, Tier};
 use thiserror::Error;
@@ -195,9 +195,7 @@ impl ReplicatedGroup {
         if !self.comparison.is_intact() {
             return Err(SnapshotError::ReplicaDiffers);
         }
-        let offer_to =
-            receiver.filter(|node| replication.links.supports(*node, Capability::MessageRepair));
-        let mut out = ChunkWriter::new(&replication, offer_to.zip(group_of(self.stream())), chunk);
+        let mut out = ChunkWriter::new(&replication, receiver.zip(group_of(self.stream())), chunk);
         for queue in replication.engine.queues_of(self.stream()) {
             if let Some(own) = queue.as_stream() {
                 let add = |piece| out.add(Piece::Ready(piece));

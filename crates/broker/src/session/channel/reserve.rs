@@ -79,7 +79,7 @@ impl Channel {
         };
         let entries = Vec::from_iter(entries.iter().copied().map(EntryId));
         let replication = self.node.replication.as_ref();
-        let logged_by = replication.filter(|own| queue.driver.is_replicated() && own.has_epochs());
+        let logged_by = replication.filter(|_| queue.driver.is_replicated());
         let removed = match logged_by {
             Some(replication) => {
                 replication

@@ -411,12 +411,7 @@ impl Channel {
         let Some(record) = record.filter(|record| self.node.has_given_up_on(record.home)) else {
             return false;
         };
-        let why = if self.node.engine.metadata.read().has_request_ids() {
-            QueueDeleteReason::Replaced
-        } else {
-            QueueDeleteReason::OwnerGone
-        };
-        let queue = record.id;
+        let (queue, why) = (record.id, QueueDeleteReason::Replaced);
         let removal = MetadataChange::RemoveQueue { queue, why };
         self.apply_change(removal).await.is_ok()
     }

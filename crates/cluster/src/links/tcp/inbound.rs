@@ -14,6 +14,7 @@ use super::unanswered::UnansweredHandshakes;
 use super::{
     ECHO_MEMBER, ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX,
 };
+use crate::links::checksum::{self, PREFIX_BYTES};
 use crate::links::error::LinkError;
 use crate::links::handshake::{self, VERSIONS};
 use crate::links::identity_exchange::{self, HandshakeRole};
@@ -22,7 +23,7 @@ use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
 use crate::links::relay;
 use crate::links::security::Securing;
 use crate::links::send_queue::{LAST_PIECE, MORE_PIECES};
-use crate::links::{Capability, Links, PeerStatus, checksum};
+use crate::links::{Links, PeerStatus};
 
 /// The largest frame: the largest batch plus a margin.
 const FRAME_BYTES_MAX: usize = 576 << 20;
@@ -81,19 +82,16 @@ async fn serve(
     let number = streams.next_number();
     let accepting = async {
         let mut stream = stream.await?;
-        let (from, version) =
-            handshake::accept(&mut stream, config.me, &config.secret, VERSIONS).await?;
-        config.identity.admit_version(version)?;
+        let from = handshake::accept(&mut stream, config.me, &config.secret, VERSIONS).await?;
         let role = HandshakeRole::Acceptor(from);
         let claim = identity_exchange::exchange(&mut stream, &config.identity, role).await?;
-        Ok((stream, from, claim, version))
+        Ok((stream, from, claim))
     };
-    let (mut stream, from, claim, version) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
+    let (mut stream, from, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let mut pieces = Pieces::default();
-    let prefix_bytes = checksum::prefix_bytes(version >= Capability::Checksums.since());
     let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
@@ -112,7 +110,7 @@ async fn serve(
             claim.renew();
         }
         let known = links.peer_status(from);
-        while let Some(frame) = next_frame(&mut buffer, &mut pieces, prefix_bytes)? {
+        while let Some(frame) = next_frame(&mut buffer, &mut pieces)? {
             if incoming.is_none()
                 && frames.is_empty()
                 && let Some(to) = relay::relay_target(&frame)
@@ -188,24 +186,20 @@ impl Pieces {
 }
 
 /// Takes the next complete frame from `buffer`.
-fn next_frame(
-    buffer: &mut BytesMut,
-    pieces: &mut Pieces,
-    prefix_bytes: usize,
-) -> Result<Option<Bytes>, LinkError> {
-    while let Some(prefix) = buffer.get(..prefix_bytes) {
-        let prefix = checksum::read_length(prefix)?;
+fn next_frame(buffer: &mut BytesMut, pieces: &mut Pieces) -> Result<Option<Bytes>, LinkError> {
+    while let Some(prefix) = buffer.first_chunk() {
+        let (prefix, crc) = checksum::read_prefix(prefix)?;
         let flags = prefix & (MORE_PIECES | LAST_PIECE);
         let len = (prefix ^ flags) as usize;
         let earlier_bytes = if flags == 0 { 0 } else { pieces.bytes.len() };
         if earlier_bytes + len > FRAME_BYTES_MAX {
             return Err(LinkError::NotANode);
         }
-        if buffer.len() < prefix_bytes + len {
+        if buffer.len() < PREFIX_BYTES + len {
             break;
         }
-        checksum::verify(&buffer[..prefix_bytes], &buffer[prefix_bytes..][..len])?;
-        buffer.advance(prefix_bytes);
+        checksum::verify(crc, &buffer[PREFIX_BYTES..][..len])?;
+        buffer.advance(PREFIX_BYTES);
         if flags == 0 {
             return Ok(Some(buffer.split_to(len).freeze()));
         }
@@ -247,7 +241,7 @@ mod tests {
     fn any_flipped_bit_is_an_error_without_waiting_for_more_bytes() {
         let prefix = checksum::frame_prefix(10, [&b"amount"[..], b"=100"]);
         let sent = BytesMut::from_iter(prefix.iter().chain(b"amount=100"));
-        let read = |mut bytes| next_frame(&mut bytes, &mut Pieces::default(), prefix.len());
+        let read = |mut bytes| next_frame(&mut bytes, &mut Pieces::default());
         assert_eq!(read(sent.clone()).unwrap().unwrap(), "amount=100");
         for bit in 0..8 * sent.len() {
             let mut received = sent.clone();
@@ -265,12 +259,15 @@ mod tests {
             (LAST_PIECE, "rge"),
             (MORE_PIECES, "x"),
         ] {
-            buffer.put_u32_le(flags | text.len() as u32);
+            let length = flags | text.len() as u32;
+            buffer.put_slice(&checksum::frame_prefix(length, [text.as_bytes()]));
             buffer.put_slice(text.as_bytes());
         }
-        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces, 4).unwrap());
+        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces).unwrap());
         assert_eq!(Vec::from_iter(frames), ["urgent", "large"]);
-        buffer.put_u32_le(MORE_PIECES | FRAME_BYTES_MAX as u32);
-        assert!(next_frame(&mut buffer, &mut pieces, 4).is_err());
+        let length = MORE_PIECES | FRAME_BYTES_MAX as u32;
+        buffer.put_slice(&checksum::frame_prefix(length, []));
+        let read = next_frame(&mut buffer, &mut pieces);
+        assert!(matches!(read, Err(LinkError::NotANode)));
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::{self, Instant};
 
 use super::idle_timer::{IdleTimer, QUIET_AFTER};
 use super::{ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX};
+use crate::links::checksum::with_prefix;
 use crate::links::peer::{LinkConfig, Peer, Peers};
 use crate::links::relay::{self, LinkPath};
 use crate::links::security::LinkStream;
@@ -143,7 +144,7 @@ async fn write_link(
                     continue;
                 }
                 // An empty frame is a heartbeat.
-                out.copy(&peer.with_prefix(&[]));
+                out.copy(&with_prefix(&[]));
             }
             let written = out.write_to(&mut write).await;
             if written.is_err() || links.strong_count() == 0 || peer.is_closed() {

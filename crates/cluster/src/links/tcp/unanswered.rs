@@ -1,6 +1,6 @@
 //! Warns about peers that keep closing their connection instead of answering the handshake.
 //!
-//! A node of a release before 0.3.0 does that, at least once a second, and sends nothing that
+//! A node of a release before 0.4.0 does that, at least once a second, and sends nothing that
 //! identifies it. So does a port check, or a node that tries each address of a shared name, but
 //! usually less often.
 
@@ -54,7 +54,7 @@ impl UnansweredHandshakes {
             tracing::warn!(
                 %address,
                 "a peer keeps closing its connection without answering the cluster handshake. If it \
-                 is a node of release 0.1.0 or 0.2.0, which cannot link with this release, \
+                 is a node of release 0.3.0 or earlier, which cannot link with this release, \
                  {UPGRADE_PATH}"
             );
         } else {

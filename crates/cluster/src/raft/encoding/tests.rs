@@ -98,7 +98,6 @@ fn votes_and_pre_votes_keep_their_bytes() {
     check(&VoteRequest::new(vote, last), "ad02030001ac020207");
     let reply = Ok(VoteResponse::new(vote, last, true));
     check(&reply, "00ad0203000101ac020207");
-    // Release 0.3.0 writes and reads only the first field of these.
     check(&PreVote(VoteRequest::new(vote, last)), "01ac020207ad020300");
     check(
         &PreVote(VoteResponse::new(vote, last, true)),

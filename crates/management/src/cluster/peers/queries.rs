@@ -207,8 +207,6 @@ impl Query for Close {
 pub(crate) struct NodeSummary {
     pub(crate) connections: usize,
     pub(crate) channels: usize,
-    /// Release 0.3.0 does not send them.
-    #[serde(default)]
     pub(crate) listeners: Vec<Listener>,
 }
 
@@ -354,8 +352,7 @@ pub(crate) struct MemberLog {
     pub(crate) node: u64,
     pub(crate) last_index: u64,
     pub(crate) applied_index: u64,
-    /// The members as this node knows them. Release 0.3.0 does not send them.
-    #[serde(default)]
+    /// The members as this node knows them.
     pub(crate) members: Vec<u64>,
 }
 

@@ -121,9 +121,6 @@ async fn scan_on(api: Api, node: Option<u64>, request: ScanRequest) -> Result<No
         let scanned = run_blocking(move || scan::scan_locally(&api, &request)).await?;
         return Ok(Ok(scanned.into_iter()));
     };
-    if api.broker().lacks_search(node) {
-        return Ok(Err(Gap::OldNode(api.node_name(node))));
-    }
     Ok(match peers::ask(&api, node, ScanQuery(request)).await {
         Ok(scanned) => Ok(scanned.into_iter()),
         Err(_) => Err(Gap::SilentNode(api.node_name(node))),

@@ -46,7 +46,6 @@ impl Proxy {
         }) else {
             return;
         };
-        let is_settled = no_ack && !self.uses_receipts(replication, from);
         let mut deliveries = channel.deliveries.lock();
         // Check under the deliveries lock, which a reattach also takes to collect the consumer's
         // unacknowledged deliveries.
@@ -54,7 +53,7 @@ impl Proxy {
         let is_paused = own
             .as_ref()
             .is_some_and(|own| own.paused.contains(Pause::WINDOW));
-        let is_accepted = own.is_some_and(|own| own.accepts_from(from, is_settled));
+        let is_accepted = own.is_some_and(|own| own.accepts_from(from));
         if !is_accepted || !deliveries.open {
             return;
         }
@@ -88,11 +87,8 @@ impl Proxy {
         }
         deliveries.stats.add(queue.id, traffic);
         deliveries.update_quotas();
-        let entries = run.iter().map(|delivery| EntryId(delivery.entry));
-        if is_settled {
-            let (failover, entries) = (&replication.failover, Vec::from_iter(entries));
-            failover.record_no_ack_deliveries(replication, &queue, &entries, Some(from));
-        } else if no_ack {
+        if no_ack {
+            let entries = run.iter().map(|delivery| EntryId(delivery.entry));
             self.receipts.add(&queue, channel.id, entries);
         }
         let outbox = &channel.connection.options.outbox;

@@ -14,7 +14,6 @@ use crate::cluster::peers::{self, queries};
 pub(super) enum Gap {
     NoPermission,
     SilentNode(String),
-    OldNode(String),
     NoLeader,
     Depth(u64),
     Unreadable,
@@ -29,10 +28,6 @@ impl Gap {
             Self::SilentNode(node) => (
                 "silent_node",
                 format!("node {node} did not respond; check that it runs"),
-            ),
-            Self::OldNode(node) => (
-                "old_node",
-                format!("node {node} runs a release without the search; upgrade it, or use peek"),
             ),
             Self::NoLeader => (
                 "no_leader",
@@ -72,12 +67,7 @@ pub(super) async fn locate_parked(
     let (api, broker) = (&search.api, search.api.broker());
     let (mut nodes, mut pending) = (Vec::new(), Vec::new());
     for node in broker.cluster_nodes() {
-        if broker.cluster_node() == Some(node.node) {
-            continue;
-        }
-        if broker.lacks_search(node.node) {
-            Gap::OldNode(node.name).add_to(report, OF_NODE);
-        } else {
+        if broker.cluster_node() != Some(node.node) {
             pending.push(peers::ask(api, node.node, queries::ParkedQueues));
             nodes.push((node.node, node.name));
         }
