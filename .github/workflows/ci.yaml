@@ -74,7 +74,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/run --only setup # The client that tests the image.
+      - run: integration-tests/run --only setup # The client that tests the image.
       - run: .ci/publish image "$GITHUB_REF_NAME" ${{ matrix.architecture }}
         env:
           IMAGE: ${{ vars.IMAGE }}

@@ -376,13 +376,16 @@ mod tests {
     }
 
     #[test]
-    fn the_replies_of_release_0_3_0_are_understood() {
+    fn the_replies_of_release_0_4_0_are_understood() {
         assert!(decodes::<Close>("[]"));
         assert!(decodes::<RunAction>("[true]"));
         assert!(decodes::<Forward>(r#"[200, "{}"]"#));
         assert!(decodes::<DelayedMessages>("[[7, 2]]"));
-        assert!(decodes::<Summary>(r#"[{"connections": 1, "channels": 2}]"#));
-        let log = r#"[{"group": 1, "node": 2, "last_index": 4, "applied_index": 3}]"#;
+        assert!(decodes::<Summary>(
+            r#"[{"connections": 1, "channels": 2, "listeners": []}]"#
+        ));
+        let log =
+            r#"[{"group": 1, "node": 2, "last_index": 4, "applied_index": 3, "members": [2]}]"#;
         assert!(decodes::<Groups>(log));
     }
 
