@@ -161,10 +161,7 @@ impl Release {
     }
 
     pub(super) fn restore_standalone(&self) {
-        let root = self.unpack("lone-node-backup");
-        let dir = root.path().join("restored");
-        self.restore(command(&dir, &[]), &root.path().join("lone-node.tar"), &[]);
-        self.run_standalone(&dir);
+        self.run_standalone(&self.restored_standalone().path().join("lone"));
     }
 
     /// One test has both, because the two clusters have the same addresses.
@@ -175,16 +172,30 @@ impl Release {
         let root = self.unpack("three-nodes");
         run_cluster(root.path(), self.links, self.assert_contents);
 
+        let root = self.restored_cluster();
+        run_cluster(root.path(), self.links, self.assert_contents);
+    }
+
+    /// Restores the backup into the directory that the fixture `lone-node` has.
+    pub(super) fn restored_standalone(&self) -> TempDir {
+        let root = self.unpack("lone-node-backup");
+        let node = command(&root.path().join("lone"), &[]);
+        self.restore(node, &root.path().join("lone-node.tar"), &[]);
+        root
+    }
+
+    /// Restores the backup into the directories that the fixture `three-nodes` has.
+    pub(super) fn restored_cluster(&self) -> TempDir {
         let root = self.unpack("three-nodes-backup");
         let archive = root.path().join("three-nodes.tar");
         for node in 1..=3 {
             let command = member(root.path(), self.links, node);
             self.restore(command, &archive, &["--new-cluster"]);
         }
-        run_cluster(root.path(), self.links, self.assert_contents);
+        root
     }
 
-    fn unpack(&self, name: &str) -> TempDir {
+    pub(super) fn unpack(&self, name: &str) -> TempDir {
         unpack(&format!("{}/{name}.tar.gz", self.version))
     }
 
