@@ -1,6 +1,7 @@
 //! A rolling upgrade from the previous release under load, by the steps of `docs/reference/upgrading.md`.
 //! `integration-tests/release/upgrade/run` builds that release and runs the test.
 
+mod policy_files;
 mod snapshots;
 mod work_queues;
 
@@ -21,13 +22,14 @@ use integration_tests::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use self::policy_files::PolicyFiles;
 use crate::clients::{Clients, LOAD_QUEUES, load_queue};
 use crate::history::{EventKind, History};
 use crate::invariants::{confirmed_is_not_lost, order_is_kept};
 use crate::local_cluster::{NODES, others};
 
 const PREVIOUS_BINARY: &str = "SLUICEMQ_TEST_PREVIOUS_BINARY";
-const PREVIOUS_VERSION: &str = "0.3.0";
+const PREVIOUS_VERSION: &str = "0.4.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const ALL: [u64; 3] = [1, 2, 3];
 /// The time for the cluster to recover from a restart. The previous release is not optimised.
@@ -113,6 +115,7 @@ impl Node {
 
 struct Cluster {
     nodes: Vec<Node>,
+    files: PolicyFiles,
     history: History,
     /// The texts that the stream, the queue `backlog` and node 1's `classic` have confirmed.
     streamed: Vec<String>,
@@ -125,6 +128,7 @@ impl Cluster {
     fn start(previous_binary: &Path, further: &[&str]) -> Cluster {
         let (links, amqp) = (free_addresses(NODES), free_addresses(NODES));
         let members = format!("1@{},2@{},3@{}", links[0], links[1], links[2]);
+        let files = PolicyFiles::new();
         let nodes: Vec<Node> = std::thread::scope(|scope| {
             let starting = [0_usize, 1, 2].map(|index| {
                 let mut settings = vec![
@@ -133,6 +137,8 @@ impl Cluster {
                     "cluster.secret=known to all three nodes".to_owned(),
                     format!("listeners.cluster={}", links[index]),
                     format!("listeners.amqp={}", amqp[index]),
+                    format!("node.zone=zone-{}", index + 1),
+                    files.setting(),
                 ];
                 settings.extend(further.iter().map(|own| (*own).to_owned()));
                 scope.spawn(move || Node::start(previous_binary, &settings))
@@ -141,6 +147,7 @@ impl Cluster {
         });
         Cluster {
             nodes,
+            files,
             history: History::default(),
             streamed: Vec::new(),
             backlog: Vec::new(),
@@ -190,13 +197,16 @@ impl Cluster {
         self.check(&format!("node {number} is upgraded"), &ALL);
     }
 
-    /// Returns an upgraded node to the previous release, which must refuse its data directory.
+    /// Returns an upgraded node to the previous release, first with its data and then without.
+    /// The first needs both releases to have the same formats. Once a format changes, the previous
+    /// release must refuse the directory instead.
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
-        let refused = node.process.run_second_broker();
-        let reason = String::from_utf8_lossy(&refused.stderr);
-        assert!(reason.contains("has format version"), "{reason}");
+        node.process.restart();
+        node.sluicectl("health ready");
+        self.check(&format!("node {number} has gone back with its data"), &ALL);
+        let node = self.stop(number);
         node.process.empty_disk();
         node.process.restart();
         node.sluicectl("health ready");
@@ -207,8 +217,11 @@ impl Cluster {
     fn check(&mut self, state: &str, running: &[u64]) {
         println!("checking: {state}");
         self.expect_load_confirmed(running);
+        self.files.revise();
         for &number in running {
             self.expect_versions(number, running);
+            expect_zones(self.node(number));
+            self.files.check(self.node(number));
             let channel = self.node(number).channel();
             let text = format!("{}: {state}, through node {number}", self.backlog.len());
             work_queues::check(self.node(number).channel(), &text, &self.backlog);
@@ -218,7 +231,12 @@ impl Cluster {
             self.backlog.push(text.clone());
             self.streamed.push(text.clone());
             if running.contains(&1) {
-                publish(&channel, "classic", &text);
+                // It is nacked until this node knows that node 1 is back.
+                let publication =
+                    Publication::to_queue("classic", &text).with(Properties::persistent());
+                expect_soon("a confirm from classic", &true, || {
+                    channel.publish_confirmed(&publication)
+                });
                 self.classic.push(text.clone());
             }
             expect_after(RECOVERY, "the shovel's message", &true, || {
@@ -292,7 +310,7 @@ impl Cluster {
         let keyed = Publication::to_queue("rejecting", "once")
             .with(Properties::persistent().header("x-deduplication-header", "k"));
         for _ in 0..2 {
-            expect_soon("a confirm", &true, || channel.publish_confirmed(&keyed));
+            assert!(channel.publish_confirmed(&keyed));
         }
         let taken = channel.take_all("rejecting");
         assert_eq!(taken.iter().filter(|text| *text == "once").count(), 1);
@@ -332,28 +350,31 @@ impl Drop for Cluster {
     }
 }
 
+/// Checks that a node knows the zones of all nodes, including one that is down.
+fn expect_zones(node: &Node) {
+    let expected = ALL.map(|number| json!(format!("zone-{number}")));
+    expect_after(RECOVERY, "the zones", &expected, || {
+        let rows = node.http().get("/api/cluster/nodes");
+        [0, 1, 2].map(|index: usize| rows[index]["zone"].clone())
+    });
+}
+
 #[track_caller]
 fn publish(channel: &Channel, queue: &str, text: &str) {
     publish_with(channel, queue, text, Properties::persistent());
 }
 
-/// Publishes until the queue confirms. A publish may be nacked while a leader changes.
+/// Publishes to a quorum queue or a stream, which must confirm even while its leader changes.
 #[track_caller]
 fn publish_with(channel: &Channel, queue: &str, text: &str, properties: Properties) {
     let publication = Publication::to_queue(queue, text).with(properties);
-    expect_soon(&format!("a confirm from {queue}"), &true, || {
-        channel.publish_confirmed(&publication)
-    });
+    assert!(channel.publish_confirmed(&publication), "{queue} nacked");
 }
 
-/// Asserts that `next` returns these texts. One may repeat, if a nacked publish was stored too.
+/// Asserts that `next` returns these texts, each once.
 #[track_caller]
 fn expect_in_order(expected: &[String], next: impl Fn() -> String) {
-    let mut texts = Vec::new();
-    while texts.len() < expected.len() {
-        texts.push(next());
-        texts.dedup();
-    }
+    let texts = Vec::from_iter(expected.iter().map(|_| next()));
     assert_eq!(texts, expected);
 }
 
