@@ -5,6 +5,7 @@
 //! 70 messages, of which the first five were acknowledged. In the cluster, `classic` is on node 1.
 
 mod damage;
+mod missing_node;
 mod release;
 mod release_0_2_0;
 mod release_0_3_0;
@@ -232,6 +233,12 @@ fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_refetches_it() {
     if !can_listen(LINKS) {
         return;
     }
+    let root = unpack("0.1.0/three-nodes.tar.gz");
+    let mut majority = [1, 2].map(|node| Program::start(member(root.path(), LINKS, node)));
+    majority[1].ready();
+    assert_whole(majority[0].listens("management"));
+    stop(majority.into());
+
     let root = unpack("0.1.0/three-nodes.tar.gz");
     run_cluster(root.path(), LINKS, assert_whole);
 

@@ -1,5 +1,6 @@
 //! Data directories and backups of release 0.2.0 (commit 7eb32482) open whole.
 
+use super::missing_node;
 use super::release::{Release, assert_common_contents};
 
 const RELEASE: Release = Release {
@@ -26,4 +27,5 @@ fn the_backup_of_a_standalone_node_is_restored_whole() {
 #[test]
 fn a_cluster_opens_whole_and_its_backup_is_restored_whole() {
     RELEASE.open_and_restore_cluster();
+    missing_node::open_with_a_majority(&RELEASE);
 }

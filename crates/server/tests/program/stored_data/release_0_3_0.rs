@@ -19,10 +19,12 @@
 //! The shovel `copy` from `amq.topic` to `amq.direct` has a prefetch of 1. It has moved `before` to
 //! the queue `copies`, which is bound with the key `bound`.
 
+use std::env;
 use std::net::SocketAddr;
 
 use serde_json::json;
 
+use super::missing_node;
 use super::release::{Release, assert_common_contents, await_count, get, publish, texts};
 use crate::support::until;
 
@@ -131,4 +133,12 @@ fn the_backup_of_a_standalone_node_is_restored_whole() {
 #[test]
 fn a_cluster_opens_whole_and_its_backup_is_restored_whole() {
     RELEASE.open_and_restore_cluster();
+    missing_node::open_with_a_majority(&RELEASE);
+}
+
+#[test]
+#[ignore = "needs the previous release; run integration-tests/release/upgrade/run"]
+fn a_node_does_not_serve_while_the_cluster_may_run_three_releases() {
+    let previous = env::var_os("SLUICEMQ_TEST_PREVIOUS_BINARY").expect("the script names it");
+    missing_node::wait_beside_the_previous_release(&RELEASE, previous.as_ref());
 }
