@@ -24,7 +24,7 @@ use storage::{FileId, LogStreamId, Position};
 
 use super::announcement::Announcement;
 use super::control::{self, ControlRecord};
-use super::encoding::{AppendReply, Encoded, GroupStopped};
+use super::encoding::{AppendReply, Eligibility, Encoded, GroupStopped};
 use super::network::SnapshotPiece;
 use super::types::{
     Append, Command, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
@@ -318,7 +318,15 @@ fn vote_reply(from: u8, vote: Vote, is_granted: bool) -> Vec<u8> {
 }
 
 fn append_reply(from: u8, response: AppendReply) -> Vec<u8> {
-    step(from, LinkFrameKind::Reply, &Ok::<_, GroupStopped>(response))
+    let eligibility = Eligibility {
+        can_lead: true,
+        may_vote: true,
+    };
+    step(
+        from,
+        LinkFrameKind::Reply,
+        &(Ok::<_, GroupStopped>(response), eligibility),
+    )
 }
 
 fn success(from: u8) -> Vec<u8> {
