@@ -196,9 +196,7 @@ fn prunable(address: SocketAddr, owner: &str) -> Vec<String> {
         Vec::from_iter(words.filter_map(|field| object[field].as_str())).join(" ")
     };
     let objects = plan["objects"].as_array().expect("a list").iter();
-    // A standalone node removes the files' upstreams when it starts without them.
-    let lasting = objects.filter(|object| object["kind"] != "parameter");
-    let mut names = Vec::from_iter(lasting.map(describe));
+    let mut names = Vec::from_iter(objects.map(describe));
     names.sort();
     names
 }
@@ -217,7 +215,10 @@ fn assert_owners_recorded(address: SocketAddr) {
         ]);
     }
     expected.sort();
-    assert_eq!(prunable(address, "broker"), expected);
+    let mut found = prunable(address, "broker");
+    // A standalone node removes the files' upstreams when it starts without them.
+    found.retain(|name| !name.starts_with("parameter "));
+    assert_eq!(found, expected);
     let applied = PLACES.map(|place| format!("queue shop {place}-applied"));
     assert_eq!(prunable(address, "client"), applied);
 }
@@ -259,8 +260,9 @@ fn assert_file_policies(address: SocketAddr) {
                 "{vhost}: {key}"
             );
         }
-        let path = format!("/api/parameters/federation-upstream/{vhost}");
-        assert_eq!(column(&read(address, &path), "name"), ["unused"]);
+        // The list of parameters leaves out those of files.
+        let upstream = format!("parameter {vhost} federation-upstream/unused");
+        assert!(prunable(address, "broker").contains(&upstream), "{vhost}");
     }
 }
 
