@@ -15,14 +15,12 @@ pub(super) struct PolicyFiles {
 }
 
 impl PolicyFiles {
+    /// Creates their directory, which is empty until the first revision.
     pub(super) fn new() -> PolicyFiles {
-        let directory = tempfile::tempdir().expect("A temporary directory.");
-        let mut files = PolicyFiles {
-            directory,
+        PolicyFiles {
+            directory: tempfile::tempdir().expect("A temporary directory."),
             revision: 0,
-        };
-        files.revise();
-        files
+        }
     }
 
     pub(super) fn setting(&self) -> String {
@@ -53,9 +51,10 @@ impl PolicyFiles {
         let http = node.http();
         let expected = vec![json!([self.queue(), self.revision])];
         expect_after(RECOVERY, "the queues of the files", &expected, || {
-            let queues = http.get("/api/queues/files");
+            let queues = http.get("/api/queues");
             let queues = queues.as_array().expect("A list.").iter();
-            Vec::from_iter(queues.map(|queue| {
+            let of_files = queues.filter(|queue| queue["vhost"] == "files");
+            Vec::from_iter(of_files.map(|queue| {
                 let limit = &queue["effective_policy_definition"]["max-length"];
                 json!([queue["name"], limit])
             }))
