@@ -5,6 +5,7 @@
 mod aimed;
 mod announcements;
 mod contents;
+mod driver;
 mod finale;
 mod health;
 mod resize;
@@ -21,7 +22,7 @@ use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event, Step};
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
-use crate::plan::{FaultKind, Finale, Machine, Plan, REMOTE, Scenario};
+use crate::plan::{Course, FaultKind, Finale, Machine, Plan, REMOTE, Scenario};
 use crate::queues::Queue;
 
 /// How long the cluster may take to reach a state that the director waits for.
@@ -39,9 +40,9 @@ type Unmet = (Check, String);
 /// Runs the plan. Returns whether it came to the end, with all queues empty.
 pub(crate) fn run(plan: Arc<Plan>) -> bool {
     let cluster = &mut Cluster::new(Arc::clone(&plan));
-    let ended = match &plan.aimed {
-        Some(run) => aimed::run(cluster, run),
-        None => run_phases(cluster),
+    let ended = match &plan.course {
+        Course::Random => run_phases(cluster),
+        Course::Aimed(run) => aimed::run(cluster, run),
     };
     ended
         .map_err(|(check, text)| history::violation(check, text))

@@ -4,6 +4,7 @@
 
 pub(crate) mod aimed;
 mod choices;
+mod course;
 mod episodes;
 mod fault;
 pub(crate) mod operations;
@@ -19,8 +20,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rand::seq::SliceRandom;
 
-use self::aimed::AimedRun;
 use self::choices::Choices;
+pub(crate) use self::course::Course;
 use self::episodes::EpisodePlanner;
 pub(crate) use self::episodes::FaultKind;
 pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Target};
@@ -92,8 +93,7 @@ pub(crate) struct Plan {
     pub(crate) fault_kinds: Vec<FaultKind>,
     pub(crate) finale: Finale,
     pub(crate) scenario: Option<Scenario>,
-    /// Replaces the random clients and the episodes.
-    pub(crate) aimed: Option<AimedRun>,
+    pub(crate) course: Course,
 }
 
 impl fmt::Display for Plan {
@@ -223,7 +223,7 @@ impl Plan {
                 (usize::from(has_same_nodes), Finale::RestoreAll),
             ]),
             scenario: None,
-            aimed: None,
+            course: Course::Random,
         };
         work_queues::add(&mut plan, choices);
         scenarios::apply(&mut plan, choices);

@@ -1,4 +1,4 @@
-//! A client that does only what the director of an aimed run tells it, and otherwise stays connected.
+//! A client that does only what the director tells it, and otherwise stays connected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,15 +24,15 @@ const KEY: u64 = 0;
 
 /// What a client is to do.
 #[derive(Default)]
-pub(crate) struct Script {
+pub(crate) struct PendingActs {
     /// An act stays here until it has succeeded.
-    acts: Shared<VecDeque<Act>>,
+    list: Shared<VecDeque<Act>>,
     added: Notify,
 }
 
-impl Script {
+impl PendingActs {
     pub(crate) fn push(&self, act: Act) {
-        self.acts.with(|acts| acts.push_back(act));
+        self.list.with(|acts| acts.push_back(act));
     }
 
     /// Must be called on the client's node.
@@ -41,7 +41,7 @@ impl Script {
     }
 
     pub(crate) fn has_succeeded(&self) -> bool {
-        self.acts.with(|acts| acts.is_empty())
+        self.list.with(|acts| acts.is_empty())
     }
 }
 
@@ -63,9 +63,14 @@ pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
 }
 
 /// Runs one connection, until it fails or the workload finishes.
-pub(crate) async fn run(role: Role, script: Arc<Script>, broker: Broker, workload: Arc<Workload>) {
+pub(crate) async fn run(
+    role: Role,
+    pending: Arc<PendingActs>,
+    broker: Broker,
+    workload: Arc<Workload>,
+) {
     if let Ok(mut connection) = Connection::open(&broker, &workload, role) {
-        let ended = follow(&mut connection, role, &script, &workload).await;
+        let ended = follow(&mut connection, role, &pending, &workload).await;
         connection.end(&ended).await;
     }
 }
@@ -73,7 +78,7 @@ pub(crate) async fn run(role: Role, script: Arc<Script>, broker: Broker, workloa
 async fn follow(
     connection: &mut Connection,
     role: Role,
-    script: &Script,
+    pending: &PendingActs,
     workload: &Workload,
 ) -> Result<(), Refusal> {
     match role {
@@ -84,10 +89,10 @@ async fn follow(
         _ => {}
     }
     while !workload.is_finishing() {
-        match script.acts.with(|acts| acts.front().cloned()) {
+        match pending.list.with(|acts| acts.front().cloned()) {
             Some(act) => {
                 perform(connection, &act, role.queue(), workload).await?;
-                script.acts.with(VecDeque::pop_front);
+                pending.list.with(VecDeque::pop_front);
                 if act == Act::Close {
                     break;
                 }
@@ -95,7 +100,7 @@ async fn follow(
             None => tokio::select! {
                 biased;
                 waited = connection.wait(IDLE_INTERVAL) => waited?,
-                () = script.added.notified() => {}
+                () = pending.added.notified() => {}
             },
         }
     }

@@ -86,7 +86,7 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
     compare_announcements(cluster)?;
     let mut stalls = history::read(|records| stalls(records, now()));
     // A scripted publisher does not publish again after a nack.
-    stalls.retain(|_| cluster.plan.aimed.is_none());
+    stalls.retain(|_| !cluster.plan.has_scripted_clients());
     match stalls
         .iter()
         .find(|stall| stall.is_open && stall.length() > STALL_MAX)

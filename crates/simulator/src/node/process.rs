@@ -133,7 +133,9 @@ impl Process {
     }
 
     async fn start_links(&self, broker: &Broker) -> Result<Option<Bridges>, String> {
-        if self.plan.pipeline.is_none() && self.plan.aimed.is_none() || self.number == REMOTE_NODE {
+        if self.plan.pipeline.is_none() && !self.plan.has_scripted_clients()
+            || self.number == REMOTE_NODE
+        {
             return Ok(None);
         }
         let paused = bridge::pause_after_restore(broker, &[]).await;

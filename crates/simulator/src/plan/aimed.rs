@@ -5,15 +5,12 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 use clap::ValueEnum;
 
 use super::operations::{self, CLIENT, GROUP, LEADER, Operation};
-use super::{Fault, Finale, Load, Machine, NodeSettings, Plan, Shape};
+use super::{Course, Fault, Machine, Plan, Shape};
 use crate::environment::network::LinkFault;
-use crate::environment::scheduler::Jitter;
-use crate::queues::Queue;
 
 /// In place of a message: the fault begins just before the request.
 pub(crate) const START: &str = "start";
@@ -108,37 +105,6 @@ impl AimedRun {
     /// The plan does not depend on the fault, so the run equals that without a fault until the message.
     pub(crate) fn into_plan(self) -> Plan {
         let queue = self.operation.queue;
-        let unleased = queue.may_have_unleased_dead_letters();
-        Plan {
-            machines: 3,
-            zones: &[],
-            groups: 1,
-            group_size: 3,
-            node_settings: [NodeSettings {
-                workers: 0,
-                commit_threads: 1,
-                journal_file_bytes: 16 << 10,
-            }; 3],
-            jitter: Jitter {
-                preemption: 0.0,
-                delay_max: Duration::ZERO,
-            },
-            latency: Duration::from_millis(10),
-            sync_time: Duration::from_millis(1),
-            load: Load::Usual,
-            body_bytes_max: 200,
-            publish_interval: Duration::from_millis(200),
-            queues: [queue, Queue::Backlog]
-                .into_iter()
-                .chain(queue.dead_letter_target())
-                .chain(unleased.then_some(Queue::DefaultDeadLetters))
-                .collect(),
-            pipeline: None,
-            episodes: Vec::new(),
-            fault_kinds: Vec::new(),
-            finale: Finale::Nothing,
-            scenario: None,
-            aimed: Some(self),
-        }
+        Plan::with_course(Course::Aimed(self), &[queue])
     }
 }

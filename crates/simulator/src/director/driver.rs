@@ -1,0 +1,195 @@
+//! Gives acts to scripted clients and starts faults, in a run that has no random ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::NODES_MAX;
+
+use super::health::health;
+use super::{Unmet, declare, drain_queues, not_live, wait_for};
+use crate::clients::Role;
+use crate::clients::scripted::{self, PendingActs};
+use crate::cluster::{Cluster, Status};
+use crate::environment::scheduler::now;
+use crate::faults;
+use crate::history::{self, Event, NOTICE_TIME};
+use crate::node::Task;
+use crate::plan::operations::{Act, CLIENT, LEADER, OTHER};
+use crate::plan::{Fault, Machine};
+use crate::queues::Queue;
+
+/// How long a client waits for an answer. The broker gives up after 20 s.
+pub(super) const ANSWER_TIME: Duration = Duration::from_secs(25);
+/// A healthy cluster finishes an act in this time.
+pub(super) const ACT_TIME: Duration = Duration::from_millis(300);
+/// How long an [`Act::Cause`] lasts.
+pub(super) const EVENT_TIME: Duration = Duration::from_secs(3);
+
+struct Client {
+    machine: Machine,
+    role: Role,
+    acts: Arc<PendingActs>,
+    task: Task<()>,
+}
+
+/// A cluster with its scripted clients and its faults.
+pub(super) struct Driver<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    /// The queue that acts concern.
+    pub(super) queue: Queue,
+    /// That of the cluster before the first act.
+    status: Status,
+    /// Those that are connected.
+    clients: Vec<Client>,
+    /// Those that have begun, each with the time of its end.
+    faults: Vec<(Duration, Fault)>,
+}
+
+impl<'a> Driver<'a> {
+    /// Starts the cluster, makes [`LEADER`] the leader of both groups, and declares the queues.
+    pub(super) fn set_up(cluster: &'a mut Cluster, queue: Queue) -> Result<Self, Unmet> {
+        wait_for(cluster, health)?;
+        let status = move_leaderships(cluster)?;
+        declare(cluster, LEADER)?;
+        // The publishers do not retry, so the time until their next confirm says nothing.
+        history::record(Event::EpisodeBegan {
+            may_stall: Vec::from_iter(1..=NODES_MAX),
+        });
+        Ok(Self {
+            cluster,
+            queue,
+            status,
+            clients: Vec::new(),
+            faults: Vec::new(),
+        })
+    }
+
+    /// Starts a fault that lasts for this time.
+    pub(super) fn begin(&mut self, fault: Fault, time: Duration) {
+        faults::begin(self.cluster, &fault, now() + time, &self.status);
+        self.faults.push((now() + time, fault));
+    }
+
+    /// Returns when the last fault ends, if there is one.
+    pub(super) fn end_of_faults(&self) -> Option<Duration> {
+        self.faults.iter().map(|(end, _)| *end).max()
+    }
+
+    /// Gives an act to its client, which connects if necessary. Returns `None` if there is no client,
+    /// as on a node that is down or paused.
+    pub(super) fn start(&mut self, machine: Machine, act: &Act) -> Option<Arc<PendingActs>> {
+        if let Act::Cause(fault) = act {
+            self.begin(fault.clone(), EVENT_TIME);
+            return None;
+        }
+        remove_ended(&mut self.clients, self.cluster);
+        let node = &self.cluster.nodes[machine];
+        let role = scripted::role_of(act, self.queue);
+        let mut clients = self.clients.iter();
+        let acts = match clients.find(|client| (client.machine, client.role) == (machine, role)) {
+            Some(client) => Arc::clone(&client.acts),
+            None => {
+                let acts = Arc::<PendingActs>::default();
+                let workload = Arc::clone(&self.cluster.workload);
+                let task =
+                    node.spawn(|broker| scripted::run(role, Arc::clone(&acts), broker, workload))?;
+                self.clients.push(Client {
+                    machine,
+                    role,
+                    acts: Arc::clone(&acts),
+                    task,
+                });
+                acts
+            }
+        };
+        acts.push(act.clone());
+        let woken = Arc::clone(&acts);
+        node.spawn(|_| async move { woken.wake() });
+        Some(acts)
+    }
+
+    /// Returns whether the client with these acts has neither closed nor lost its connection.
+    pub(super) fn is_connected(&mut self, acts: &Arc<PendingActs>) -> bool {
+        remove_ended(&mut self.clients, self.cluster);
+        let mut clients = self.clients.iter();
+        clients.any(|client| Arc::ptr_eq(&client.acts, acts))
+    }
+
+    pub(super) fn publish_everywhere(&mut self) {
+        for machine in [LEADER, CLIENT, OTHER] {
+            self.start(machine, &Act::Publish(1));
+        }
+        self.run_for(ACT_TIME);
+    }
+
+    /// Lets the cluster run, and ends the faults when they are due.
+    pub(super) fn run_for(&mut self, time: Duration) {
+        let end = now() + time;
+        self.faults.sort_by_key(|(until, _)| *until);
+        for (until, fault) in self.faults.extract_if(.., |(until, _)| *until <= end) {
+            self.cluster.run_until(until);
+            faults::end(self.cluster, &fault);
+        }
+        self.cluster.run_until(end);
+    }
+
+    /// Waits until the cluster is healthy.
+    pub(super) fn await_recovery(&mut self) -> Result<(), Unmet> {
+        wait_for(self.cluster, health)?;
+        history::record(Event::Recovered);
+        Ok(())
+    }
+
+    /// Publishes once more, and replaces the scripted clients with consumers that ack everything.
+    pub(super) fn drain(mut self) -> Result<(), Unmet> {
+        self.publish_everywhere();
+        self.run_for(NOTICE_TIME);
+        self.cluster.workload.finish();
+        for queue in self.cluster.plan.queues.clone() {
+            if queue != Queue::Backlog {
+                self.cluster.add_client(Role::Consumer(queue));
+            }
+        }
+        wait_for(self.cluster, |cluster| {
+            remove_ended(&mut self.clients, cluster);
+            let waiting = self
+                .clients
+                .first()
+                .map(|client| format!("a client gets no answer: {}", client.role));
+            waiting.map(not_live).map_or(Ok(()), Err)
+        })?;
+        drain_queues(self.cluster)
+    }
+}
+
+/// Moves both leaderships to [`LEADER`] by draining the other nodes. Returns the status of the
+/// healthy cluster.
+fn move_leaderships(cluster: &mut Cluster) -> Result<Status, Unmet> {
+    let leader = cluster.number_of(LEADER);
+    for machine in [CLIENT, OTHER] {
+        cluster.nodes[machine].set_drained(true);
+        cluster.run_until(now() + ACT_TIME);
+    }
+    wait_for(cluster, |cluster| {
+        let groups = cluster
+            .query(Status::of)
+            .map_err(not_live)?
+            .swap_remove(LEADER)
+            .groups;
+        let other = groups.iter().find(|group| group.leader != Some(leader));
+        other.map_or(Ok(()), |group| {
+            Err(not_live(format!("node {leader} does not lead {group:?}")))
+        })
+    })?;
+    cluster
+        .nodes
+        .iter()
+        .for_each(|node| node.set_drained(false));
+    wait_for(cluster, health)
+}
+
+fn remove_ended(clients: &mut Vec<Client>, cluster: &Cluster) {
+    clients.retain_mut(|client| {
+        client.task.take_result().is_none() && client.task.runs_on(&cluster.nodes[client.machine])
+    });
+}
