@@ -225,6 +225,15 @@ impl Cluster {
     ) -> Result<Vec<T>, String> {
         ask(&self.nodes, read)
     }
+
+    /// Like `query_async`, for one machine.
+    pub(crate) fn query_machine<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        machine: Machine,
+        read: impl Fn(Broker) -> F,
+    ) -> Result<T, String> {
+        Ok(ask(&self.nodes[machine..=machine], read)?.swap_remove(0))
+    }
 }
 
 fn ask<T: Send + 'static, F: Future<Output = T> + Send + 'static>(

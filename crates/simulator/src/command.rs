@@ -2,6 +2,7 @@
 //! killed nodes behind, and because libraries keep state for the whole process.
 
 mod aimed;
+mod script;
 mod seed;
 mod totals;
 
@@ -14,30 +15,35 @@ use clap::Parser;
 use parking_lot::Mutex;
 use tracing_subscriber::filter::Targets;
 
+use self::script::Selection;
 use self::seed::Seed;
 use self::totals::Totals;
 use crate::history::{self, Check};
 use crate::plan::Plan;
 use crate::plan::aimed::AimedRun;
+use crate::plan::script::ScriptRun;
 use crate::run::{self, Summary};
 
 /// Run clusters of brokers under faults, each determined by one seed.
 #[derive(Parser)]
 struct Options {
     /// The first seed, such as 42, or 42.7 for its schedule 7
-    #[arg(required_unless_present = "aimed")]
+    #[arg(required_unless_present_any = ["aimed", "script"])]
     first: Option<Seed>,
     /// The number of seeds
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     count: u64,
-    /// Run each seed's plan with this many schedules
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "aimed")]
-    schedules: u32,
+    /// Run each seed's plan or each script with this many schedules, instead of one or three
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "aimed")]
+    schedules: Option<u32>,
     /// Run aimed faults instead of seeds: all, or those of OPERATION[/MESSAGE[/FAULT]]
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "", conflicts_with_all = ["first", "with", "coverage"])]
     aimed: Option<String>,
+    /// Run scripts instead of seeds: all, the one with this name, or NAME.7 for only its schedule 7
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "", value_parser = Selection::parse, conflicts_with_all = ["first", "aimed", "with", "coverage"])]
+    script: Option<Selection>,
     /// Give each message one fault instead of all
-    #[arg(long, conflicts_with = "first")]
+    #[arg(long, conflicts_with_all = ["first", "script"])]
     quick: bool,
     /// Run this many seeds at a time
     #[arg(long, short, default_value = "1")]
@@ -63,7 +69,7 @@ struct Options {
     /// Print how many seeds have reached each feature and rare branch, and fail if none has
     #[arg(long)]
     coverage: bool,
-    /// Run this seed or this aimed run in this process
+    /// Run this seed, aimed run or script in this process
     #[arg(long, hide = true)]
     child: Option<String>,
 }
@@ -84,11 +90,14 @@ pub fn main() -> ExitCode {
     let (started, mut totals) = (Instant::now(), Totals::default());
     if let Some(chosen) = &options.aimed {
         aimed::run(chosen, &options, &mut totals);
+    } else if let Some(selection) = &options.script {
+        script::run(selection, &options, &mut totals);
     } else if let Some(first) = options.first {
+        let schedules = options.schedules.unwrap_or(1);
         let seeds = (0..options.count)
             .map(|offset| first.number.wrapping_add(offset))
             .filter(|number| is_chosen(*number, &options))
-            .flat_map(|number| Seed { number, ..first }.schedules(options.schedules));
+            .flat_map(|number| Seed { number, ..first }.schedules(schedules));
         run_all(
             seeds.map(|seed| seed.to_string()),
             &options,
@@ -105,10 +114,9 @@ pub fn main() -> ExitCode {
 }
 
 fn run_here(name: &str, options: &Options) {
-    let (plan, seed) = match (name.parse::<Seed>(), name.parse::<AimedRun>()) {
-        (Ok(seed), _) => (Plan::of(seed.number), seed.scheduler_seed()),
-        (_, Ok(aimed)) => (aimed.clone().into_plan(), aimed.seed),
-        (_, Err(why)) => return println!("{why}"),
+    let (plan, seed) = match plan_of(name, options) {
+        Ok(found) => found,
+        Err(why) => return println!("{why}"),
     };
     if options.history || options.log.is_some() {
         history::print_events();
@@ -116,7 +124,22 @@ fn run_here(name: &str, options: &Options) {
     run::run(plan, seed, &options.ignore, options.log.clone());
 }
 
-/// Runs each seed or aimed run in a child process, several at a time.
+/// Returns the plan of a run, and the seed of its scheduler.
+fn plan_of(name: &str, options: &Options) -> Result<(Plan, u64), String> {
+    if options.script.is_some() {
+        let run: ScriptRun = name.parse()?;
+        let seed = run.schedule.into();
+        Ok((run.into_plan(), seed))
+    } else if let Ok(seed) = name.parse::<Seed>() {
+        Ok((Plan::of(seed.number), seed.scheduler_seed()))
+    } else {
+        let run: AimedRun = name.parse()?;
+        let seed = run.seed;
+        Ok((run.into_plan(), seed))
+    }
+}
+
+/// Runs each seed, aimed run or script in a child process, several at a time.
 fn run_all(
     names: impl Iterator<Item = String> + Send,
     options: &Options,

@@ -4,11 +4,13 @@
 
 mod aimed;
 mod announcements;
+mod conditions;
 mod contents;
 mod driver;
 mod finale;
 mod health;
 mod resize;
+mod script;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +45,7 @@ pub(crate) fn run(plan: Arc<Plan>) -> bool {
     let ended = match &plan.course {
         Course::Random => run_phases(cluster),
         Course::Aimed(run) => aimed::run(cluster, run),
+        Course::Script(run) => script::run(cluster, &run.script),
     };
     ended
         .map_err(|(check, text)| history::violation(check, text))

@@ -47,14 +47,15 @@ pub(crate) fn run(cluster: &mut Cluster, episode: &Episode, status: &Status) {
     }
 }
 
-/// Starts a fault that [`end`] will end at `until`.
+/// Starts a fault that [`end`] will end at `until`, or [`end_early`] before that. `Duration::MAX` means
+/// that its end is not known yet.
 pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, status: &Status) {
+    let mut text = describe(cluster, fault);
+    if until < Duration::MAX {
+        text += &format!(", for {:.3?}", until.saturating_sub(now()));
+    }
     history::record(Event::FaultBegan {
-        fault: format!(
-            "{}, for {:.3?}",
-            describe(cluster, fault),
-            until.saturating_sub(now())
-        ),
+        fault: text,
         disturbed: disturbed(cluster, fault),
     });
     if let Some(machine) = machine_taken_down(fault) {
@@ -135,23 +136,49 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
             });
         }
         Fault::MoveReplica(group) => move_replica(cluster, group, status),
+        Fault::RemoveMember(group, machine) => {
+            let node = cluster.number_of(machine);
+            cluster.operator.push(Command::RemoveMember { group, node });
+        }
         Fault::Network(ref shape, kind) => {
             for (from, to) in links(cluster, shape) {
                 cluster.network.add_fault(from, to, kind);
             }
-            if let (Some(machine), Shape::Split(_), LinkFault::Drop | LinkFault::Refuse) =
-                (only_machine(shape), shape, kind)
-                && cluster.plan.group_size > 1
-            {
-                let node = cluster.nodes[machine].number;
+            if let Some(node) = isolated_node(cluster, fault) {
                 history::record(Event::Isolated { node, until });
             }
         }
     }
 }
 
+/// Returns the node that the fault cuts off from all others, and so from a majority of its groups.
+fn isolated_node(cluster: &Cluster, fault: &Fault) -> Option<u64> {
+    match fault {
+        Fault::Network(shape @ Shape::Split(_), LinkFault::Drop | LinkFault::Refuse)
+            if cluster.plan.group_size > 1 =>
+        {
+            only_machine(shape).map(|machine| cluster.number_of(machine))
+        }
+        _ => None,
+    }
+}
+
 fn note_damage(damage: Vec<String>) {
     history::note(format!("damage: {}", damage.join(", ")));
+}
+
+/// Ends a fault before the time that [`begin`] was given.
+pub(crate) fn end_early(cluster: &mut Cluster, fault: &Fault) {
+    if let Fault::SlowDisk(machine, _) = *fault {
+        cluster
+            .machine(machine)
+            .disk
+            .slow_down(Duration::ZERO, now());
+    }
+    if let Some(node) = isolated_node(cluster, fault) {
+        history::record(Event::IsolationEnded(node));
+    }
+    end(cluster, fault);
 }
 
 pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
@@ -160,6 +187,10 @@ pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
         Fault::Replace(machine) => {
             let (node, consent) = (cluster.number_of(machine), LossConsent::Withheld);
             cluster.operator.push(Command::Forget { node, consent });
+        }
+        Fault::RemoveMember(group, machine) => {
+            let node = cluster.number_of(machine);
+            cluster.operator.push(Command::AddMember { group, node });
         }
         Fault::FewerGroups(machine) => {
             cluster.machine(machine).lacks_groups = false;
@@ -335,6 +366,9 @@ fn describe(cluster: &Cluster, fault: &Fault) -> String {
         Fault::Overload(speed) => format!("publishers flood disks of {speed:?}"),
         Fault::ConsumersAway => "the last stage has no consumers".to_owned(),
         Fault::MoveReplica(group) => format!("a member of group {group} is moved"),
+        Fault::RemoveMember(group, machine) => {
+            format!("{} is removed from group {group}", node(machine))
+        }
         Fault::Network(ref shape, kind) => {
             let links = links(cluster, shape).into_iter();
             let links = Vec::from_iter(links.map(|(from, to)| format!("{from}>{to}")));

@@ -129,6 +129,8 @@ pub(crate) enum Check {
     FailoverNack,
     /// Saturated disks alone cause no nack and no election
     Overload,
+    /// Every act of a script succeeds, and every condition that it expects comes to hold
+    Script,
 }
 
 impl fmt::Display for Check {
@@ -327,6 +329,8 @@ pub(crate) enum Event {
         node: u64,
         until: Duration,
     },
+    /// The isolation of this node has ended before its time.
+    IsolationEnded(u64),
     /// The node's process has ended, for whatever reason.
     Ended(u64),
     /// The publishers begin to offer more than the disks take.
@@ -417,6 +421,7 @@ impl fmt::Display for Record {
             Event::Removed(counts) => write!(f, "a process has removed {counts:?}"),
             Event::Drained => write!(f, "all queues are empty"),
             Event::Isolated { node, .. } => write!(f, "node {node} is cut off from all others"),
+            Event::IsolationEnded(node) => write!(f, "node {node} is no longer cut off"),
             Event::Ended(node) => write!(f, "the process of node {node} has ended"),
             Event::Recovered => write!(f, "the cluster is healthy"),
             Event::StreamHolds(queue, messages) => {

@@ -19,7 +19,7 @@
 //! | `places`, `link_starts` | Record where queues are and where links run |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
-//! | `plan` | The configuration, workloads and faults of a seed |
+//! | `plan` | The configuration, workloads and faults of a seed, an aimed run or a script |
 //! | `pipeline`, `queues` | The workloads: features in combination, and each alone |
 //! | `environment` | Simulated threads, clocks, disks and network |
 #![cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -10,6 +10,7 @@ mod fault;
 pub(crate) mod operations;
 mod pipelines;
 mod scenarios;
+pub(crate) mod script;
 mod work_queues;
 mod zones;
 
@@ -116,6 +117,9 @@ impl fmt::Display for Plan {
         write!(f, "; faults {:?}", self.fault_kinds)?;
         if let Some(scenario) = self.scenario {
             write!(f, "; scenario {scenario:?}")?;
+        }
+        if let Course::Script(run) = &self.course {
+            write!(f, "; script {run}")?;
         }
         self.pipeline
             .iter()

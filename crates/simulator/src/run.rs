@@ -1,4 +1,4 @@
-//! Runs one seed or one aimed run in this process and prints its report.
+//! Runs one seed, aimed run or script in this process and prints its report.
 
 use std::collections::BTreeSet;
 use std::fmt;

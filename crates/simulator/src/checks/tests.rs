@@ -468,6 +468,19 @@ fn an_isolated_node_confirms_nothing() {
 }
 
 #[test]
+fn a_node_may_confirm_once_its_own_isolation_has_ended() {
+    let ended = |node| {
+        let until = Duration::MAX;
+        History::of(Queue::Work)
+            .then(Event::Isolated { node: 1, until })
+            .then(Event::IsolationEnded(node))
+            .confirmed(1)
+    };
+    ended(1).violates(&[]);
+    ended(2).violates(&[Check::MinorityConfirm]);
+}
+
+#[test]
 fn confirms_resume_soon_after_a_fault_of_another_node() {
     let stalled = |node, ms| {
         let history = History::of(Queue::Work).fault(node);

@@ -218,6 +218,12 @@ impl Timeline {
             Event::EpisodeBegan { ref may_stall } => self.episodes.push(period(may_stall)),
             Event::FaultBegan { ref disturbed, .. } => self.disturbances.push(period(disturbed)),
             Event::Isolated { node, until } => self.isolations.push((node, at..until)),
+            Event::IsolationEnded(node) => {
+                let mut isolations = self.isolations.iter_mut();
+                if let Some((_, time)) = isolations.rfind(|(isolated, _)| *isolated == node) {
+                    time.end = time.end.min(at);
+                }
+            }
             Event::TransferRequested(group) => self.transfers.push((at, group)),
             Event::HandsOver(node) => self.handovers.push(period(&[node])),
             Event::ClockJumped => self.clock_jumps.push(at..NEVER),

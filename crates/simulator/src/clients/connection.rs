@@ -201,6 +201,8 @@ pub(super) struct Connection {
     last_sequence: u64,
     last_publish: Duration,
     is_closing: bool,
+    /// Whether it sometimes ends without closing its channel. A script leaves nothing to chance.
+    may_drop: bool,
 }
 
 fn session_options(vhost: &str, inbox: &Arc<Inbox>) -> SessionOptions {
@@ -269,6 +271,7 @@ impl Connection {
             last_sequence: 0,
             last_publish: now(),
             is_closing: false,
+            may_drop: !workload.plan.is_script(),
         })
     }
 
@@ -520,7 +523,7 @@ impl Connection {
     pub(super) async fn close(mut self) {
         self.begin_closing();
         self.channel.end_turn();
-        if rand::random_bool(0.8) {
+        if !self.may_drop || rand::random_bool(0.8) {
             let stored = self.channel.store_wait();
             self.channel.close().await;
             history::record(Event::Closed(self.id));

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::connection::Connection;
 use super::{Role, Workload, backup, consumer, publisher, replies, requests, topology, worker};
 use crate::environment::shared::Shared;
-use crate::history::{self, Event};
+use crate::history::{self, Check, Event};
 use crate::plan::operations::{Act, GROUP, OTHER};
 use crate::queues::{PREFETCH, Queue, VHOST};
 
@@ -134,7 +134,11 @@ async fn perform(
             connection.confirm_select().await?;
             publisher::publish_one(connection, workload, queue).await?;
         }
-        Act::Get => drop(connection.get().await?),
+        Act::Get => {
+            if !connection.get().await? {
+                report_no_message(act, workload);
+            }
+        }
         Act::Consume => {
             if queue.is_temporary() {
                 topology::declare(connection, queue).await?;
@@ -155,7 +159,7 @@ async fn perform(
                     connection.tx_select().await?;
                     worker::commit_next_step(connection, workload, tag, job).await?;
                 }
-                (None, _) => {}
+                (None, _) => report_no_message(act, workload),
             }
         }
         Act::Annotate => annotate(connection).await?,
@@ -204,6 +208,13 @@ async fn perform(
         Act::Close | Act::Idle | Act::Cause(_) => {}
     }
     Ok(())
+}
+
+/// Fails a script whose act has found no message. In an aimed run, the fault can be the cause.
+fn report_no_message(act: &Act, workload: &Workload) {
+    if workload.plan.is_script() {
+        history::violation(Check::Script, format!("{act:?} found no message"));
+    }
 }
 
 async fn annotate(connection: &mut Connection) -> Result<(), Refusal> {

@@ -38,6 +38,8 @@ impl Totals {
     pub(super) fn add(&mut self, name: &str, outcome: &Outcome, options: &Options) {
         let (noun, flag) = if options.aimed.is_some() {
             ("run", "--aimed ")
+        } else if options.script.is_some() {
+            ("script", "--script ")
         } else {
             ("seed", "")
         };
@@ -65,7 +67,8 @@ impl Totals {
         let Some(summary) = &outcome.summary else {
             return;
         };
-        let is_only_seed = options.aimed.is_none() && (options.count, options.schedules) == (1, 1);
+        let is_only_seed =
+            options.first.is_some() && (options.count, options.schedules.unwrap_or(1)) == (1, 1);
         if options.verbose || is_only_seed {
             println!("{noun} {name}: {summary}");
         }

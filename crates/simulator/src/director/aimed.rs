@@ -164,6 +164,7 @@ impl Director<'_> {
         };
         while !acts.has_succeeded() && self.driver.is_connected(&acts) && now() < end {
             self.driver.run_for(ACT_TIME);
+            self.driver.remove_ended_clients();
         }
         acts.has_succeeded()
     }

@@ -9,12 +9,12 @@ use super::health::health;
 use super::{Unmet, declare, drain_queues, not_live, wait_for};
 use crate::clients::Role;
 use crate::clients::scripted::{self, PendingActs};
-use crate::cluster::{Cluster, Status};
+use crate::cluster::{Cluster, Command, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Event, NOTICE_TIME};
 use crate::node::Task;
-use crate::plan::operations::{Act, CLIENT, LEADER, OTHER};
+use crate::plan::operations::{Act, CLIENT, GROUP, LEADER, OTHER};
 use crate::plan::{Fault, Machine};
 use crate::queues::Queue;
 
@@ -49,6 +49,9 @@ impl<'a> Driver<'a> {
     /// Starts the cluster, makes [`LEADER`] the leader of both groups, and declares the queues.
     pub(super) fn set_up(cluster: &'a mut Cluster, queue: Queue) -> Result<Self, Unmet> {
         wait_for(cluster, health)?;
+        if cluster.plan.group_size < cluster.nodes.len() {
+            move_members(cluster)?;
+        }
         let status = move_leaderships(cluster)?;
         declare(cluster, LEADER)?;
         // The publishers do not retry, so the time until their next confirm says nothing.
@@ -64,10 +67,20 @@ impl<'a> Driver<'a> {
         })
     }
 
-    /// Starts a fault that lasts for this time.
+    /// Starts a fault that lasts for this time. With `Duration::MAX`, only [`Self::end_faults`] ends it.
     pub(super) fn begin(&mut self, fault: Fault, time: Duration) {
-        faults::begin(self.cluster, &fault, now() + time, &self.status);
-        self.faults.push((now() + time, fault));
+        let until = now().saturating_add(time);
+        faults::begin(self.cluster, &fault, until, &self.status);
+        self.faults.push((until, fault));
+    }
+
+    /// Ends the selected faults now, and returns their number.
+    pub(super) fn end_faults(&mut self, is_selected: impl Fn(&Fault) -> bool) -> usize {
+        let ended = Vec::from_iter(self.faults.extract_if(.., |(_, fault)| is_selected(fault)));
+        for (_, fault) in &ended {
+            faults::end_early(self.cluster, fault);
+        }
+        ended.len()
     }
 
     /// Returns when the last fault ends, if there is one.
@@ -82,7 +95,7 @@ impl<'a> Driver<'a> {
             self.begin(fault.clone(), EVENT_TIME);
             return None;
         }
-        remove_ended(&mut self.clients, self.cluster);
+        self.remove_ended_clients();
         let node = &self.cluster.nodes[machine];
         let role = scripted::role_of(act, self.queue);
         let mut clients = self.clients.iter();
@@ -108,9 +121,14 @@ impl<'a> Driver<'a> {
         Some(acts)
     }
 
-    /// Returns whether the client with these acts has neither closed nor lost its connection.
-    pub(super) fn is_connected(&mut self, acts: &Arc<PendingActs>) -> bool {
+    /// Forgets the clients that have closed or lost their connection.
+    pub(super) fn remove_ended_clients(&mut self) {
         remove_ended(&mut self.clients, self.cluster);
+    }
+
+    /// Returns whether the client with these acts was connected at the last
+    /// [`Self::remove_ended_clients`].
+    pub(super) fn is_connected(&self, acts: &Arc<PendingActs>) -> bool {
         let mut clients = self.clients.iter();
         clients.any(|client| Arc::ptr_eq(&client.acts, acts))
     }
@@ -160,6 +178,18 @@ impl<'a> Driver<'a> {
         })?;
         drain_queues(self.cluster)
     }
+}
+
+/// Makes the first machines the members of the queues' group, which is founded on others.
+fn move_members(cluster: &mut Cluster) -> Result<(), Unmet> {
+    let numbers = cluster.numbers();
+    let (members, others) = numbers.split_at(cluster.plan.group_size);
+    cluster.operator.push(Command::ReplaceMember {
+        group: GROUP,
+        old: others[0],
+        members: members.iter().fold(0, |set, node| set | 1 << node),
+    });
+    wait_for(cluster, health).map(drop)
 }
 
 /// Moves both leaderships to [`LEADER`] by draining the other nodes. Returns the status of the

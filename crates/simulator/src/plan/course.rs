@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::aimed::AimedRun;
+use super::script::ScriptRun;
 use super::{Finale, Load, NodeSettings, Plan};
 use crate::environment::scheduler::Jitter;
 use crate::queues::Queue;
@@ -14,12 +15,17 @@ pub(crate) enum Course {
     /// It starts random clients, and runs the plan's episodes.
     Random,
     Aimed(AimedRun),
+    Script(ScriptRun),
 }
 
 impl Plan {
     /// Returns whether its clients do only what the director tells them.
     pub(crate) fn has_scripted_clients(&self) -> bool {
         !matches!(self.course, Course::Random)
+    }
+
+    pub(crate) fn is_script(&self) -> bool {
+        matches!(self.course, Course::Script(_))
     }
 
     /// Returns the plan of three nodes with one replica group, which has these queues and those in

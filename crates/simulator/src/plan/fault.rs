@@ -48,6 +48,8 @@ pub(crate) enum Fault {
     Transfer(u32, Machine),
     /// The group gains a member and loses one.
     MoveReplica(u32),
+    /// The operator removes the machine from the group, and adds it again when the fault ends.
+    RemoveMember(u32, Machine),
     Network(Shape, LinkFault),
     /// The node is stopped and restarts with one more replica group in its settings.
     MoreGroups(Machine),

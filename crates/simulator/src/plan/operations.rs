@@ -1,4 +1,5 @@
-//! The operations that aimed faults interrupt. Together they send every kind of message between nodes.
+//! The acts of scripted clients, and the operations that aimed faults interrupt. Together
+//! these send every kind of message between nodes.
 
 use super::{Alarm, Fault, Machine};
 use crate::history::{Request, Step};
@@ -16,7 +17,7 @@ pub(crate) const GROUP: u32 = 1;
 /// Enough messages for the leader to purge its log, so that an empty member needs a snapshot.
 const LOG_FILL: usize = 400;
 
-/// Something that a client or an operator does with the operation's queue.
+/// Something that a client or an operator does with the queue of an operation or a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     /// Publishes this many messages, and does not wait for their confirms.

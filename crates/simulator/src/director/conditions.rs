@@ -1,0 +1,119 @@
+//! Decides whether a condition of a script holds, from the history or by asking one node.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use broker::admin::{GroupView, ReplicaStatus};
+
+use crate::cluster::Cluster;
+use crate::history::{self, CopyStep, Event, Step};
+use crate::places;
+use crate::plan::Machine;
+use crate::plan::operations::GROUP;
+use crate::plan::script::Condition;
+use crate::queues::Queue;
+
+/// Succeeds if the condition holds now. Otherwise says what is the case instead.
+pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Result<(), String> {
+    match condition {
+        Condition::Confirms(count) => {
+            let confirms = count_client_steps(queue, |step| step == Step::Confirmed);
+            require("the number of confirms", confirms, count)
+        }
+        Condition::Deliveries(count) => {
+            let deliveries = count_client_steps(queue, |step| {
+                matches!(step, Step::Delivered { .. } | Step::Read { .. })
+            });
+            require("the number of deliveries", deliveries, count)
+        }
+        Condition::Arrivals(count) => {
+            let arrivals = count_queue_steps(queue, |step| step == CopyStep::Arrived);
+            require("the number of arrivals", arrivals, count)
+        }
+        Condition::Deaths(count) => {
+            let deaths = count_queue_steps(queue, |step| matches!(step, CopyStep::Died(_)));
+            require("the number of deaths", deaths, count)
+        }
+        Condition::Messages(machine, count) => {
+            let messages = replica_on(cluster, machine, queue)?.messages;
+            require("the number of messages", messages, count)
+        }
+        Condition::Failover => has_election_since_fault()
+            .then_some(())
+            .ok_or_else(|| "no leader has been elected".to_owned()),
+        Condition::Follows(machine, leader) => {
+            let seen = group_on(cluster, machine)?.leader;
+            require("the leader", seen, Some(cluster.number_of(leader)))
+        }
+        Condition::Members(machine, nodes) => {
+            let members = group_on(cluster, machine)?.members;
+            require("the list of members", &members[..], nodes)
+        }
+        Condition::Behind(machine) => {
+            let replica = replica_on(cluster, machine, queue)?;
+            (replica.applied_index > 0 && !replica.is_voter)
+                .then_some(())
+                .ok_or_else(|| format!("the member reports {replica:?}"))
+        }
+        Condition::CutOff(machine) => cluster
+            .query_machine(machine, |broker| async move { broker.is_cut_off() })?
+            .then_some(())
+            .ok_or_else(|| "the node is not cut off".to_owned()),
+    }
+}
+
+fn require<T: PartialEq + Debug>(subject: &str, actual: T, expected: T) -> Result<(), String> {
+    (actual == expected)
+        .then_some(())
+        .ok_or_else(|| format!("{subject} is {actual:?}"))
+}
+
+fn count_events(is_counted: impl Fn(&Event) -> bool) -> usize {
+    history::read(|records| {
+        records
+            .iter()
+            .filter(|record| is_counted(&record.event))
+            .count()
+    })
+}
+
+fn count_client_steps(of: Queue, is_counted: fn(Step) -> bool) -> usize {
+    count_events(
+        |event| matches!(*event, Event::Message { queue, step, .. } if queue == of && is_counted(step)),
+    )
+}
+
+fn count_queue_steps(of: Queue, is_counted: fn(CopyStep) -> bool) -> usize {
+    count_events(
+        |event| matches!(*event, Event::Copy { queue, step, .. } if queue.queue == of && is_counted(step)),
+    )
+}
+
+fn has_election_since_fault() -> bool {
+    history::read(|records| {
+        let is_fault = |event: &Event| matches!(event, Event::FaultBegan { .. });
+        let fault = records.iter().rposition(|record| is_fault(&record.event));
+        let mut later = records[fault.unwrap_or(records.len())..].iter();
+        later.any(|record| matches!(record.event, Event::Elected { group: GROUP, .. }))
+    })
+}
+
+/// Returns the machine's view of the queues' group.
+fn group_on(cluster: &Cluster, machine: Machine) -> Result<GroupView, String> {
+    let groups = cluster.query_machine(machine, |broker| async move { broker.queue_groups() })?;
+    let group = groups.into_iter().find(|view| view.group == GROUP);
+    group.ok_or_else(|| "the node does not know the group".to_owned())
+}
+
+fn replica_on(cluster: &Cluster, machine: Machine, queue: Queue) -> Result<ReplicaStatus, String> {
+    let node = cluster.number_of(machine);
+    let replica = cluster.query_machine(machine, |broker| {
+        let plan = Arc::clone(&cluster.plan);
+        async move {
+            let (_, id, _) = places::of(&broker, &plan, std::iter::once(queue)).pop()?;
+            let members = broker.members_of(id).await;
+            members.iter().find(|member| member.node == node)?.replica
+        }
+    })?;
+    replica.ok_or_else(|| format!("node {node} has no replica of {}", queue.name()))
+}

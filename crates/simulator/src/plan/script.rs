@@ -1,0 +1,182 @@
+//! A script: a named list of acts, faults and expectations, which reproduces one known situation.
+//!
+//! It begins in a healthy cluster of three nodes, of which node 1 leads both groups. After its
+//! last instruction the remaining faults end, consumers empty the queues, and the usual checks judge
+//! the history. The run `NAME.7` is schedule 7 of a script.
+
+mod acks;
+mod dead_letters;
+mod members;
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::operations::Act;
+use super::{Course, Fault, Machine, Plan, Shape};
+use crate::environment::network::LinkFault;
+use crate::environment::scheduler::Jitter;
+use crate::queues::Queue;
+
+/// The preemption and the longest delay of a thread in microseconds. The schedules take turns.
+const JITTERS: [(f64, u64); 3] = [(0.0, 0), (0.3, 2_000), (0.05, 100)];
+
+/// One line of a script. The script fails at the first one that cannot be followed.
+#[derive(Clone, Debug)]
+pub(crate) enum Instruction {
+    /// A client on this machine does the act, and the script waits until it has succeeded. A `Get` or
+    /// a settlement fails if it finds no message.
+    Do(Machine, Act),
+    /// Starts a fault, which lasts until its `End` or the end of the script.
+    Begin(Fault),
+    End(Fault),
+    /// Waits until the condition holds, for at most ten seconds.
+    Expect(Condition),
+    Wait(Duration),
+    /// The following acts and conditions concern this queue.
+    Use(Queue),
+}
+
+/// A state that a script expects. Numbers are exact, and events count from the start of the run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Condition {
+    /// The queue's publishers have received this many confirms.
+    Confirms(usize),
+    /// Its clients have received this many deliveries.
+    Deliveries(usize),
+    /// This many messages have entered it.
+    Arrivals(usize),
+    /// This many of its messages have become dead letters.
+    Deaths(usize),
+    /// The machine's replica of it has this many messages, including unacknowledged ones.
+    Messages(Machine, u64),
+    /// The queues' group has elected a leader since the latest fault began.
+    Failover,
+    /// The first machine takes the second for the leader of that group.
+    Follows(Machine, Machine),
+    /// The machine sees the nodes with these numbers as the members of that group.
+    Members(Machine, &'static [u64]),
+    /// The machine applies the log of that group, but may not vote yet.
+    Behind(Machine),
+    /// The machine has no metadata lease, and has stopped waiting for one.
+    CutOff(Machine),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Script {
+    pub(crate) name: &'static str,
+    /// The queue that the instructions concern at first.
+    pub(crate) queue: Queue,
+    /// The number of members of the queues' group. They are the first machines.
+    group_size: usize,
+    pub(crate) instructions: Vec<Instruction>,
+}
+
+impl Script {
+    fn new(name: &'static str, queue: Queue, instructions: &[Instruction]) -> Self {
+        Self {
+            name,
+            queue,
+            group_size: 3,
+            instructions: instructions.to_vec(),
+        }
+    }
+
+    fn with_group_size(self, group_size: usize) -> Self {
+        Self { group_size, ..self }
+    }
+}
+
+/// Returns all scripts.
+pub(crate) fn all() -> Vec<Script> {
+    [acks::all(), dead_letters::all(), members::all()].concat()
+}
+
+/// Returns the fault that resets and refuses all connections between a machine and the others.
+fn isolation(machine: Machine) -> Fault {
+    Fault::Network(Shape::Split(vec![machine]), LinkFault::Refuse)
+}
+
+/// A script with one of its schedules.
+#[derive(Clone, Debug)]
+pub(crate) struct ScriptRun {
+    pub(crate) script: Script,
+    /// Determines the order of threads and all random choices.
+    pub(crate) schedule: u32,
+}
+
+impl ScriptRun {
+    pub(crate) fn into_plan(self) -> Plan {
+        let mut queues = vec![self.script.queue];
+        for instruction in &self.script.instructions {
+            if let Instruction::Use(queue) = instruction {
+                queues.push(*queue);
+            }
+        }
+        let (preemption, delay_max) = JITTERS[self.schedule as usize % JITTERS.len()];
+        Plan {
+            group_size: self.script.group_size,
+            jitter: Jitter {
+                preemption,
+                delay_max: Duration::from_micros(delay_max),
+            },
+            ..Plan::with_course(Course::Script(self), &queues)
+        }
+    }
+}
+
+impl FromStr for ScriptRun {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, schedule) = text.split_once('.').unwrap_or((text, "0"));
+        let Some(script) = all().into_iter().find(|script| script.name == name) else {
+            let names = Vec::from_iter(all().iter().map(|script| script.name)).join("\n  ");
+            return Err(format!(
+                "there is no script {name}; choose one of:\n  {names}"
+            ));
+        };
+        let schedule = schedule
+            .parse()
+            .map_err(|_| format!("`{schedule}` is not the number of a schedule"))?;
+        Ok(Self { script, schedule })
+    }
+}
+
+impl fmt::Display for ScriptRun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.script.name, self.schedule)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_run_has_a_name_that_replays_it() {
+        let mut names = BTreeSet::new();
+        for script in all() {
+            let (name, schedule) = (script.name, 7);
+            assert!(names.insert(name), "two scripts are named {name}");
+            let text = ScriptRun { script, schedule }.to_string();
+            let parsed: ScriptRun = text.parse().unwrap();
+            assert_eq!((parsed.script.name, parsed.schedule), (name, schedule));
+        }
+    }
+
+    #[test]
+    fn each_script_expects_something_after_its_first_fault() {
+        for script in all() {
+            let instructions = script.instructions.iter();
+            let mut later = instructions.skip_while(|line| !matches!(line, Instruction::Begin(_)));
+            assert!(
+                later.any(|line| matches!(line, Instruction::Expect(_))),
+                "{} would pass if its fault had no effect",
+                script.name
+            );
+        }
+    }
+}
