@@ -55,10 +55,12 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
                 .then_some(())
                 .ok_or_else(|| format!("the member reports {replica:?}"))
         }
-        Condition::CutOff(machine) => cluster
-            .query_machine(machine, |broker| async move { broker.is_cut_off() })?
+        Condition::CutOff(machine) => is_cut_off(cluster, machine)?
             .then_some(())
             .ok_or_else(|| "the node is not cut off".to_owned()),
+        Condition::NotCutOff(machine) => (!is_cut_off(cluster, machine)?)
+            .then_some(())
+            .ok_or_else(|| "the node is cut off".to_owned()),
     }
 }
 
@@ -96,6 +98,10 @@ fn has_election_since_fault() -> bool {
         let mut later = records[fault.unwrap_or(records.len())..].iter();
         later.any(|record| matches!(record.event, Event::Elected { group: GROUP, .. }))
     })
+}
+
+fn is_cut_off(cluster: &Cluster, machine: Machine) -> Result<bool, String> {
+    cluster.query_machine(machine, |broker| async move { broker.is_cut_off() })
 }
 
 /// Returns the machine's view of the queues' group.

@@ -60,6 +60,8 @@ pub(crate) enum Condition {
     Behind(Machine),
     /// The machine has no metadata lease, and has stopped waiting for one.
     CutOff(Machine),
+    /// The machine has a metadata lease, or still waits for one.
+    NotCutOff(Machine),
 }
 
 #[derive(Clone, Debug)]

@@ -2,36 +2,47 @@
 //!
 //! In a group of one member, an isolated node goes on leading its quorum queues.
 
-use super::Condition::{Arrivals, Confirms, CutOff, Deaths, Deliveries};
+use super::Condition::{Arrivals, Confirms, CutOff, Deaths, Deliveries, NotCutOff};
 use super::Instruction::{Begin, Do, End, Expect, Use};
 use super::{Script, isolation};
 use crate::history::Request::{Delete, Purge};
 use crate::history::Step::Rejected;
 use crate::plan::Fault::Kill;
-use crate::plan::operations::Act::{Consume, Declare, Publish, Send, Settle};
+use crate::plan::operations::Act::{Close, Consume, Declare, Publish, Send, Settle};
 use crate::plan::operations::{LEADER, OTHER};
 use crate::queues::Queue::{DeadLetters, DefaultDeadLetters, PurgedClassic, Retries};
 
 pub(super) fn all() -> Vec<Script> {
     vec![
-        // A dead letter waits for the lease, and so reaches the target that has replaced a deleted one.
+        // A dead letter waits for the lease, and so does not enter a target that others have deleted.
         Script::new(
             "dead-letter-to-replaced-target",
             Retries,
             &[
                 Do(LEADER, Publish(1)),
+                // A reject would wait until the node is cut off, so closes use up the delivery limit.
                 Do(LEADER, Consume),
                 Expect(Deliveries(1)),
+                Do(LEADER, Close),
+                Do(LEADER, Consume),
+                Expect(Deliveries(2)),
+                Do(LEADER, Close),
+                Do(LEADER, Consume),
+                Expect(Deliveries(3)),
+                Do(LEADER, Close),
+                Do(LEADER, Consume),
+                Expect(Deliveries(4)),
                 Begin(isolation(LEADER)),
                 Use(DeadLetters),
                 Do(OTHER, Send(Delete)),
-                Do(OTHER, Declare),
                 Use(Retries),
-                Expect(CutOff(LEADER)),
-                Do(LEADER, Settle(Rejected)),
+                Do(LEADER, Close),
                 Expect(Deaths(1)),
+                // A cut-off node would also hold back the target's confirm until it has a lease.
+                Expect(NotCutOff(LEADER)),
                 End(isolation(LEADER)),
                 Use(DeadLetters),
+                Do(OTHER, Declare),
                 Do(OTHER, Consume),
                 Expect(Deliveries(1)),
             ],
