@@ -4,11 +4,13 @@
 
 pub(crate) mod aimed;
 mod choices;
+mod course;
 mod episodes;
 mod fault;
 pub(crate) mod operations;
 mod pipelines;
 mod scenarios;
+pub(crate) mod script;
 mod work_queues;
 mod zones;
 
@@ -19,8 +21,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rand::seq::SliceRandom;
 
-use self::aimed::AimedRun;
 use self::choices::Choices;
+pub(crate) use self::course::Course;
 use self::episodes::EpisodePlanner;
 pub(crate) use self::episodes::FaultKind;
 pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Target};
@@ -92,8 +94,7 @@ pub(crate) struct Plan {
     pub(crate) fault_kinds: Vec<FaultKind>,
     pub(crate) finale: Finale,
     pub(crate) scenario: Option<Scenario>,
-    /// Replaces the random clients and the episodes.
-    pub(crate) aimed: Option<AimedRun>,
+    pub(crate) course: Course,
 }
 
 impl fmt::Display for Plan {
@@ -116,6 +117,9 @@ impl fmt::Display for Plan {
         write!(f, "; faults {:?}", self.fault_kinds)?;
         if let Some(scenario) = self.scenario {
             write!(f, "; scenario {scenario:?}")?;
+        }
+        if let Course::Script(run) = &self.course {
+            write!(f, "; script {run}")?;
         }
         self.pipeline
             .iter()
@@ -223,7 +227,7 @@ impl Plan {
                 (usize::from(has_same_nodes), Finale::RestoreAll),
             ]),
             scenario: None,
-            aimed: None,
+            course: Course::Random,
         };
         work_queues::add(&mut plan, choices);
         scenarios::apply(&mut plan, choices);
