@@ -204,6 +204,12 @@ pub trait SnapshotMachine: StateMachine {
         self.snapshot(chunk)
     }
 
+    /// Returns an index up to which the whole restored state has every entry. After a crash during
+    /// the installation of a snapshot, it can be beyond the end of the log.
+    fn restored_index(&self) -> u64 {
+        0
+    }
+
     /// Creates the storage for an incoming snapshot, or for the entries that follow an outgoing
     /// one. The default, in memory, suits only a small state.
     fn scratch(&self) -> io::Result<Box<dyn Scratch>> {

@@ -406,3 +406,35 @@ async fn a_leader_refuses_what_it_routed_to_a_deleted_queue_while_it_was_cut_off
     drop((confirming, transactional, session));
     broker.shutdown().await.unwrap();
 }
+
+/// A crash can come after a metadata snapshot is stored, and before the log records that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_continues_alone_although_its_metadata_is_ahead_of_its_log() {
+    let (dir, broker, queue) = leader_of_a_queue().await;
+    let replication = broker.node().replication.clone().unwrap();
+    let members = replication.cluster_members();
+    let mut blob = Vec::new();
+    let ahead = replication.engine.metadata.checkpoint(&mut blob).unwrap() + 1_000;
+    let mut snapshot: serde_json::Value = serde_json::from_slice(&blob).unwrap();
+    snapshot["applied"] = ahead.into();
+    let mut chunks = std::iter::once(Ok(snapshot.to_string().into()));
+    let machine = replication.metadata_group().unwrap().machine();
+    machine.install(ahead, &mut chunks).unwrap();
+    broker.shutdown().await.unwrap();
+    drop((broker, replication, queue));
+
+    // The second start shows that the log has kept its new position.
+    for (is_forced, name, queues) in [(true, "second", 2), (false, "third", 3)] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut options = member_options(&dir, 1, listener, &members);
+        options.cluster.as_mut().unwrap().force_new_cluster = is_forced;
+        let opened = tokio::time::timeout(Duration::from_secs(60), Broker::open(options)).await;
+        let broker = opened.expect("the node applies its own changes").unwrap();
+        broker
+            .apply(&declare_quorum_queue(name, Vec::new()))
+            .await
+            .unwrap();
+        assert_eq!(broker.metadata().queues().count(), queues);
+        broker.shutdown().await.unwrap();
+    }
+}

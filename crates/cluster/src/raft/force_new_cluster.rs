@@ -18,6 +18,17 @@ use crate::group::NodeId;
 /// How far the term is raised, so that it exceeds any term that the other members may have reached.
 const TERMS_AHEAD: u64 = 1_000;
 
+/// Moves the end of the log up to `restored_index`, as the snapshot whose installation was interrupted
+/// would have. No leader will send it again, and the machine would skip new entries up to there.
+pub(super) async fn skip_to(log: &RaftLog, restored_index: u64) -> io::Result<()> {
+    let leader = log
+        .last_log_id()
+        .map_or(leader_id(0, 0), |last| last.leader_id);
+    let (_, membership) = log.covered(log.last_index());
+    let end = LogId::new(leader, restored_index - 1);
+    log.installed(end, membership).await
+}
+
 /// Appends a membership entry that makes this node the only member, and waits until it is durable.
 /// `known_term` is the highest term that other nodes have reported, or 0.
 pub(super) async fn become_only_member(

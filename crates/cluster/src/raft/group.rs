@@ -81,7 +81,7 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             StartMode::ForceNewCluster => (&here[..], None),
         };
         let stream = replayed.stream();
-        let covered = replayed.covered();
+        let mut covered = replayed.covered();
         let (is_restored, has_crashed) = (replayed.is_restored, replayed.has_crashed);
         let mut state = replayed.into_state();
         state.resign(links.node());
@@ -91,6 +91,11 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             logged.map_err(|error| error.to_string())?;
         }
         if let StartMode::ForceNewCluster = mode {
+            if machine.restored_index() > log.last_index() {
+                covered = machine.restored_index();
+                let skipped = force_new_cluster::skip_to(&log, covered).await;
+                skipped.map_err(|error| error.to_string())?;
+            }
             let forced = force_new_cluster::become_only_member(&log, links.node(), 0).await;
             forced.map_err(|error| error.to_string())?;
         }

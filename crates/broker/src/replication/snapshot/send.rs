@@ -177,6 +177,11 @@ impl SnapshotMachine for ReplicatedMetadata {
         let blob = chunks.next().ok_or(SnapshotError::Empty)??;
         install_metadata(&replication, index, &blob)
     }
+
+    fn restored_index(&self) -> u64 {
+        let replication = self.replication();
+        replication.map_or(0, |replication| replication.engine.metadata.applied_index())
+    }
 }
 
 impl ReplicatedGroup {
