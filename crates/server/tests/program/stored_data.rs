@@ -204,17 +204,20 @@ fn member(root: &Path, links: [&str; 3], node: usize) -> Command {
     command(&root.join(format!("node-{node}")), &options)
 }
 
-/// Starts the three nodes, runs the check against the first, and stops them.
-fn run_cluster(root: &Path, links: [&str; 3], check: fn(SocketAddr)) {
-    let mut programs: Vec<Program> = (1..=3)
-        .map(|node| Program::start(member(root, links, node)))
-        .collect();
-    let addresses: Vec<SocketAddr> = programs
-        .iter_mut()
-        .map(|program| program.listens("management"))
-        .collect();
+/// Starts the nodes, runs the check against the first, and stops them.
+fn run_nodes(nodes: impl IntoIterator<Item = Command>, check: impl Fn(SocketAddr)) {
+    let mut programs = Vec::from_iter(nodes.into_iter().map(Program::start));
+    let addresses = Vec::from_iter(
+        programs
+            .iter_mut()
+            .map(|program| program.listens("management")),
+    );
     check(addresses[0]);
     stop(programs);
+}
+
+fn run_cluster(root: &Path, links: [&str; 3], check: fn(SocketAddr)) {
+    run_nodes((1..=3).map(|node| member(root, links, node)), check);
 }
 
 /// Returns whether the nodes of a stored cluster can listen on their addresses, or prints why not.
@@ -234,10 +237,10 @@ fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_refetches_it() {
         return;
     }
     let root = unpack("0.1.0/three-nodes.tar.gz");
-    let mut majority = [1, 2].map(|node| Program::start(member(root.path(), LINKS, node)));
-    majority[1].ready();
-    assert_whole(majority[0].listens("management"));
-    stop(majority.into());
+    run_nodes(
+        [1, 2].map(|node| member(root.path(), LINKS, node)),
+        assert_whole,
+    );
 
     let root = unpack("0.1.0/three-nodes.tar.gz");
     run_cluster(root.path(), LINKS, assert_whole);

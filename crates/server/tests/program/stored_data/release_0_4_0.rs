@@ -38,7 +38,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::release::{Release, assert_common_contents, await_count, get, publish, texts};
-use super::{ALICE, MANAGEMENT, can_listen, member, request, stop};
+use super::{ALICE, MANAGEMENT, can_listen, member, request, run_nodes, stop};
 use crate::support::{Program, command, http_as, until};
 
 const RELEASE: Release = Release {
@@ -274,14 +274,6 @@ fn with_policies(mut node: Command, path: &Path) -> Command {
     node.arg("--set");
     node.arg(format!("policies.path={}", path.display()));
     node
-}
-
-/// Starts the nodes, runs the check against the first, and stops them.
-fn run_nodes(nodes: impl IntoIterator<Item = Command>, check: impl Fn(SocketAddr)) {
-    let mut programs = Vec::from_iter(nodes.into_iter().map(Program::start));
-    let addresses = Vec::from_iter(programs.iter_mut().map(|own| own.listens("management")));
-    check(addresses[0]);
-    stop(programs);
 }
 
 /// A running node records its location again, so only that of a stopped one is the stored one.
