@@ -203,7 +203,7 @@ impl Cluster {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
         node.process
-            .expect_unready_start(None, &[], "unknown format version");
+            .expect_unready_start(None, &[], "format version");
         node.process.empty_disk();
         node.process.restart();
         node.sluicectl("health ready");

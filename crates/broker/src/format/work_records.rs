@@ -4,7 +4,7 @@
 //! ```text
 //! appendix = record*
 //! record   = kind u8 · entry id u64 · time u64 · key 2 × u64
-//! kind     = 1 scheduled (time: due; key: 1 · its TTL, or zeros, which releases up to 0.4.0 write and ignore)
+//! kind     = 1 scheduled (time: due; key: 1 · its TTL, since checkpoint file 6, or zeros)
 //!          · 2 grouped · 3 keyed (time: end of the window)
 //!          · 4 remembered (time: end of the window)
 //!          · 4 with time 0, since checkpoint file 5; 0.3.0 skips it in a snapshot: outdated (key: 1 · 0),

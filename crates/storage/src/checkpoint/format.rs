@@ -18,8 +18,9 @@ use crate::options::COUNTER_MAX;
 /// journal files, which a release that knows only version 1 would read as empty. Version 3 adds the
 /// serial number of a set, and signals that the directory has a manifest, which earlier releases
 /// would not maintain. Version 4 adds appendices, and signals that the metadata may have changes that
-/// release 0.2.0 would skip. Version 5 signals the same for release 0.3.0.
-pub(super) const FORMAT: u16 = 5;
+/// release 0.2.0 would skip. Version 5 signals the same for release 0.3.0, and version 6 for release 0.4.0,
+/// which would also ignore the TTL in the record of a scheduled message.
+pub(super) const FORMAT: u16 = 6;
 /// The first version that implies a manifest.
 pub(super) const FORMAT_WITH_MANIFEST: u16 = 3;
 const MAGIC: [u8; 8] = *b"SLQCHKP\0";
