@@ -267,8 +267,8 @@ pub(super) struct Bootstrap {
     since: Instant,
     catch_up: CatchUpTarget,
     crash_start: CrashStart,
-    /// The generation of this member's term at its start.
-    first_generation: u64,
+    /// This member's term at its start.
+    first_term: u64,
     /// The initial members from the configuration, because an empty log names none.
     configured_members: BTreeSet<NodeId>,
     /// The leader that this member may follow while it is behind, because no member knew a later
@@ -294,7 +294,7 @@ impl Bootstrap {
             (false, false) => Participation::Full,
         };
         Self {
-            first_generation: generation_of(&replica),
+            first_term: logged_term(&replica),
             replica,
             participation: AtomicU8::new(participation as u8),
             since: Instant::now(),
@@ -594,7 +594,12 @@ impl Bootstrap {
     pub(super) fn lacks_generation(&self) -> bool {
         self.crash_start.passes_over_tail()
             && self.may_lack_last_write()
-            && generation_of(&self.replica) == self.first_generation
+            && terms::generation(logged_term(&self.replica)) == terms::generation(self.first_term)
+    }
+
+    /// Returns whether terms have been skipped since this member's start.
+    pub(super) fn has_skipped_terms(&self) -> bool {
+        logged_term(&self.replica) >= self.first_term + terms::SKIPPED_MIN
     }
 
     async fn may_vote_after_crash(&self, last: Option<LogId>) -> bool {
@@ -757,8 +762,8 @@ impl Bootstrap {
     }
 }
 
-fn generation_of(replica: &Replica) -> u64 {
-    terms::generation(replica.log.vote().map_or(0, |vote| vote.leader_id.term))
+fn logged_term(replica: &Replica) -> u64 {
+    replica.log.vote().map_or(0, |vote| vote.leader_id.term)
 }
 
 fn encode_blank_probe(incarnation: u64) -> Vec<u8> {

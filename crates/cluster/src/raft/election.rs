@@ -95,7 +95,6 @@ impl<M: SnapshotMachine> GroupState<M> {
         let mut since = Instant::now();
         let mut wait = timeout.after_pre_vote();
         let mut next_poll = Instant::now();
-        let first_term = group.upgrade().map(|this| this.replica.term());
         // The candidate that this member becomes if its last pre-vote succeeds.
         let mut candidate = None;
         // Set while this member leads an idle group, so that it notices at once when it is deposed.
@@ -181,10 +180,8 @@ impl<M: SnapshotMachine> GroupState<M> {
             if !this.may_campaign().await {
                 continue;
             }
-            let term = replica.term();
             if bootstrap.lacks_generation()
-                || first_term.is_some_and(|first| term < first + terms::SKIPPED_MIN)
-                    && bootstrap.may_lack_terms().await
+                || !bootstrap.has_skipped_terms() && bootstrap.may_lack_terms().await
             {
                 if this.skip_terms(&raft).await.is_none() {
                     return;
