@@ -38,10 +38,7 @@ impl Engine {
         events: &[MetadataEvent],
         origin: Option<ChangeOrigin>,
     ) {
-        let metadata = self.metadata.read();
-        self.context.stats.audit.update(&metadata);
-        self.context.seals.update(&metadata);
-        drop(metadata);
+        self.context.follow_metadata(&self.metadata.read());
         let Some(origin) = origin else {
             return self.on_events(events);
         };

@@ -148,7 +148,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
         replay_record(node, &mut stores, record)
     })?;
     context.firehose.update(&engine.metadata.read());
-    context.seals.update(&engine.metadata.read());
+    context.follow_metadata(&engine.metadata.read());
     for id in &stores.reconfigured {
         let record = engine.metadata.read().queue_by_id(*id).cloned();
         if let (Some(queue), Some(record)) = (context.queue(*id), record) {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use broker_core::Refusal;
-use broker_core::metadata::{ConnectionId, QueueId};
+use broker_core::metadata::{ConnectionId, Metadata, QueueId};
 use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -104,6 +104,12 @@ pub(crate) struct QueueContext {
 }
 
 impl QueueContext {
+    /// Updates the copies of the metadata that the message path reads without its lock.
+    pub(crate) fn follow_metadata(&self, metadata: &Metadata) {
+        self.stats.audit.update(metadata);
+        self.seals.update(metadata);
+    }
+
     pub(crate) fn new(
         storage: Storage,
         data_dir: DataDir,

@@ -58,8 +58,7 @@ pub(in crate::replication) fn install_metadata(
     engine.metadata.on_snapshot_installed();
     forget_exchanges(&snapshots.local);
     context.firehose.update(&engine.metadata.read());
-    context.seals.update(&engine.metadata.read());
-    context.stats.audit.update(&engine.metadata.read());
+    context.follow_metadata(&engine.metadata.read());
     on_restored();
     let left = declare_missing(&snapshots.local);
     let next = engine.metadata.read().next_queue_id();
