@@ -639,7 +639,8 @@ impl Broker {
             };
             let _ = tokio::task::spawn_blocking(commit).await;
             // A batch that waits for its turn must be taken back too.
-            self.node.context().groups.propose_all_replicated();
+            let (groups, engine) = (&self.node.context().groups, &self.node.engine);
+            groups.propose_all_of(|group| engine.replicates(group));
             replication.shutdown().await;
             // The batches that were still on their way have been taken back.
             self.node.engine.give_up_all_parked().await;
@@ -647,18 +648,12 @@ impl Broker {
         let broker = self.clone();
         let stopping = tokio::task::spawn_blocking(move || {
             broker.preloader.stop();
-
             for queue in broker.node.context().all_queues() {
                 queue.withdraw_intents(broker.node.context());
             }
             // The replicated groups have stopped already.
             let engine = &broker.node.engine;
-            for group in (0..=engine.group_count)
-                .map(GroupId)
-                .filter(|group| !engine.replicates(*group))
-            {
-                engine.context.groups.propose_all(group);
-            }
+            (engine.context.groups).propose_all_of(|group| !engine.replicates(group));
             broker.node.context().stats.death_log.flush();
             let stopped = broker.node.context().storage.shutdown();
             broker.commits.shutdown();

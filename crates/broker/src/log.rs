@@ -721,11 +721,12 @@ impl GroupLogs {
         });
     }
 
-    /// Like `propose_all`, for the replicated groups and those of other nodes' classic queues.
-    pub(crate) fn propose_all_replicated(&self) {
+    /// Like `propose_all`, for each selected group. They include those of other nodes' classic queues.
+    pub(crate) fn propose_all_of(&self, is_selected: impl Fn(GroupId) -> bool) {
         let count = self.groups.get().map_or(0, |groups| groups.len() as u32);
         let remote = Vec::from_iter(self.remote.iter().map(|group| *group.key()));
-        for group in (1..count).map(GroupId).chain(remote) {
+        let groups = (0..count).map(GroupId).chain(remote);
+        for group in groups.filter(|group| is_selected(*group)) {
             self.propose_all(group);
         }
     }
