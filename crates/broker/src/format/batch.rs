@@ -52,6 +52,7 @@ use cluster::{NodeId, RequestId};
 
 use super::delivery_intent::DeliveryIntent;
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState, RequeueState};
+use super::ids::entry_id;
 use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
 use super::work_notes;
@@ -616,6 +617,25 @@ pub(crate) enum BatchCommand<'a> {
         queue: u64,
         keys: LoggedKeys<'a>,
     },
+}
+
+/// Returns the readable commands of the log entry `index`. A publish comes with its message's id and blob.
+pub(crate) fn commands_with_messages(
+    index: u64,
+    batch: &Bytes,
+) -> impl Iterator<Item = (BatchCommand<'_>, Option<(EntryId, Bytes)>)> {
+    let mut ids = (0..).map(move |ordinal| entry_id(index, ordinal));
+    let commands = BatchCommands::of(batch).into_iter().flatten().flatten();
+    commands.map(move |command| {
+        let BatchCommand::Publish {
+            blob_at, blob_len, ..
+        } = command
+        else {
+            return (command, None);
+        };
+        let blob = batch.slice(blob_at as usize..).slice(..blob_len as usize);
+        (command, ids.next().map(|id| (id, blob)))
+    })
 }
 
 /// Little-endian `u64` ids, borrowed from a batch.

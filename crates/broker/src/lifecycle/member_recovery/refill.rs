@@ -24,9 +24,9 @@ use super::remains::Remains;
 use super::round::{Obstacle, Round};
 use crate::base::clock;
 use crate::format::attributes::{Attributes, uncounted};
-use crate::format::batch::{BatchCommand, BatchCommands, Blob, EntryMeta};
+use crate::format::batch::{BatchCommand, Blob, EntryMeta, commands_with_messages};
 use crate::format::checkpoint::QueueCheckpoint;
-use crate::format::ids::{entry_id, first_id_after, index_of};
+use crate::format::ids::{first_id_after, index_of};
 use crate::format::message_ref::MessageRef;
 use crate::queue::work::restored_ttl_start;
 use crate::replication::protocol::salvage::{SalvageCall, SalvageReply};
@@ -378,25 +378,16 @@ impl Refill {
         let (own, mut items) = (self.queue.id.0, BTreeMap::new());
         let rules = QueueMachine::new(self.queue.kind, &self.queue.settings, clock::now());
         for (index, batch) in batches {
-            let mut ids = (0..).map(|ordinal| entry_id(index, ordinal).0);
-            for command in BatchCommands::of(&batch).into_iter().flatten().flatten() {
+            for command in commands_with_messages(index, &batch) {
                 match command {
-                    BatchCommand::Publish {
-                        meta,
-                        targets,
-                        blob_at,
-                        blob_len,
-                    } => {
-                        let blob = batch.slice(blob_at as usize..).slice(..blob_len as usize);
-                        if let Some(id) = ids
-                            .next()
-                            .filter(|_| targets.iter().any(|queue| queue == own))
+                    (BatchCommand::Publish { meta, targets, .. }, Some((EntryId(id), blob))) => {
+                        if targets.iter().any(|queue| queue == own)
                             && let Some(attributes) = self.attributes(&rules, &meta, &blob)
                         {
                             items.insert(id, (id, attributes.pack(), blob));
                         }
                     }
-                    BatchCommand::Remove { queue, entries, .. }
+                    (BatchCommand::Remove { queue, entries, .. }, _)
                         if queue == own && index <= covered =>
                     {
                         self.removed.extend(entries.iter());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use broker_core::dead_letter::ROLLED_BACK;
 use broker_core::metadata::{Metadata, QueueRecord};
+use broker_core::queue::EntryId;
 use broker_core::settings::QueueKind;
 use bytes::Bytes;
 use storage::{StorageError, StoreId};
@@ -19,9 +20,9 @@ use crate::base::data_dir::DataDir;
 use crate::base::error::OpenError;
 use crate::engine::dead_letter_files::encode_dead_letter;
 use crate::engine::route::is_persisted;
-use crate::format::batch::{BatchCommand, BatchCommands, Blob};
+use crate::format::batch::{BatchCommand, Blob, commands_with_messages};
 use crate::format::dead_letter_file;
-use crate::format::ids::{entry_id, first_id_after};
+use crate::format::ids::first_id_after;
 use crate::format::stream_block::StreamBlock;
 use crate::format::stream_checkpoint::StreamState;
 use crate::lifecycle::member_recovery::remains::{Remains, replicated_stream};
@@ -130,17 +131,9 @@ impl Logged {
         let mut found: BTreeMap<u64, Self> = BTreeMap::new();
         for (index, batch) in replicated.chain(remains.classic_records.clone()) {
             let lost = |queue| lost.get(&queue).filter(|own| index > own.after);
-            let mut ids = (0..).map(|ordinal| entry_id(index, ordinal).0);
-            for command in BatchCommands::of(&batch).into_iter().flatten().flatten() {
+            for command in commands_with_messages(index, &batch) {
                 match command {
-                    BatchCommand::Publish {
-                        meta,
-                        targets,
-                        blob_at,
-                        blob_len,
-                    } => {
-                        let id = ids.next().expect("the ordinals do not end");
-                        let blob = batch.slice(blob_at as usize..).slice(..blob_len as usize);
+                    (BatchCommand::Publish { meta, targets, .. }, Some((EntryId(id), blob))) => {
                         let queues = targets.iter().filter_map(lost).map(|own| &own.queue);
                         for queue in
                             queues.filter(|queue| is_persisted(queue.kind, meta.persistent))
@@ -152,7 +145,7 @@ impl Logged {
                                 .insert(id, blob.clone());
                         }
                     }
-                    BatchCommand::Remove { queue, entries, .. } if lost(queue).is_some() => {
+                    (BatchCommand::Remove { queue, entries, .. }, _) if lost(queue).is_some() => {
                         found
                             .entry(queue)
                             .or_default()
