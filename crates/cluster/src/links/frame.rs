@@ -178,6 +178,12 @@ impl Frame {
         (header[0] == LinkFrameKind::Append as u8).then_some(number)
     }
 
+    /// Returns the group of this encoded frame, unless it is about the metadata or about no group.
+    pub(super) fn queue_group(frame: &[u8]) -> Option<LogStreamId> {
+        let group = u32::from_le_bytes(*frame.get(1..)?.first_chunk()?);
+        (group != 0).then_some(LogStreamId(group))
+    }
+
     /// Returns a part of the body that can be kept for long, without keeping much else in memory.
     ///
     /// A small frame lies in the link's read buffer. One that has arrived in pieces has a buffer of

@@ -1,13 +1,15 @@
 //! The frames that wait to be written to one node.
 //!
 //! *Urgent* frames, such as heartbeats and votes, overtake the others. A large frame is written in
-//! *pieces*, so that urgent frames can be written in between. All other frames keep their order.
+//! *pieces*, so that urgent frames can be written in between. A small frame of a queue group overtakes too, if only
+//! frames of other queue groups wait, because groups are independent. All other frames keep their order.
 //! They are taken in *rounds*: a round is everything that was waiting when the previous one ended.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::{mem, vec};
 
 use bytes::Bytes;
+use storage::LogStreamId;
 
 use super::frame::Frame;
 
@@ -19,6 +21,8 @@ pub(super) const SOCKET_UNSENT_BYTES_MAX: u32 = 256 << 10;
 pub(super) const MORE_PIECES: u32 = 1 << 31;
 /// Set in the length prefix of the last piece of a frame.
 pub(super) const LAST_PIECE: u32 = 1 << 30;
+/// The most bytes of frames that overtake without being urgent, in one write.
+const OVERTAKING_BYTES_MAX: usize = 32 << 10;
 /// The most capacity that is kept from one round for a later one.
 const KEPT_FRAMES_MAX: usize = 256;
 
@@ -35,6 +39,7 @@ pub(super) struct QueuedFrame {
     is_split: bool,
     /// The id of the call, if the frame is an `Append`.
     append_call: Option<u64>,
+    queue_group: Option<LogStreamId>,
 }
 
 impl From<Bytes> for QueuedFrame {
@@ -55,6 +60,7 @@ impl QueuedFrame {
         Self {
             bytes: first.len() + rest.as_slice().iter().map(Bytes::len).sum::<usize>(),
             is_split: false,
+            queue_group: Frame::queue_group(&first),
             append_call: Frame::append_call(&first),
             first,
             rest,
@@ -85,6 +91,8 @@ impl QueuedFrame {
 #[derive(Default)]
 pub(super) struct SendQueue {
     urgent: Vec<QueuedFrame>,
+    /// The bytes in `urgent` of frames that are not.
+    overtaking_bytes: usize,
     waiting: VecDeque<QueuedFrame>,
     /// The bytes in `urgent` and `waiting`.
     pub(super) bytes: usize,
@@ -100,6 +108,11 @@ impl SendQueue {
     /// Queues a frame, unless it repeats an `Append` call that has not been written completely. A
     /// leader repeats an unanswered query, and on a slow link the copies would pile up.
     pub(super) fn push(&mut self, frame: QueuedFrame, is_urgent: bool) {
+        let overtakes = !is_urgent && self.may_overtake(&frame);
+        if overtakes {
+            self.overtaking_bytes += frame.bytes;
+        }
+        let is_urgent = is_urgent || overtakes;
         if !is_urgent
             && frame
                 .append_call
@@ -115,9 +128,21 @@ impl SendQueue {
         }
     }
 
+    fn may_overtake(&self, frame: &QueuedFrame) -> bool {
+        let mut earlier = self.round.iter().chain(&self.waiting).peekable();
+        let is_independent = |other: &QueuedFrame| {
+            other.queue_group.is_some() && other.queue_group != frame.queue_group
+        };
+        earlier.peek().is_some()
+            && frame.queue_group.is_some()
+            && self.overtaking_bytes + frame.bytes <= OVERTAKING_BYTES_MAX
+            && earlier.all(is_independent)
+    }
+
     /// Appends the parts for the next write to `parts`. If this ends a round, returns its size, and
     /// otherwise 0.
     pub(super) fn take(&mut self, parts: &mut Vec<Part>) -> usize {
+        self.overtaking_bytes = 0;
         for mut frame in self.urgent.drain(..) {
             self.bytes -= frame.bytes;
             frame.take(frame.bytes, 0, parts);
@@ -159,8 +184,6 @@ impl SendQueue {
 
 #[cfg(test)]
 mod tests {
-    use storage::LogStreamId;
-
     use super::*;
     use crate::links::LinkFrameKind;
 
@@ -191,6 +214,35 @@ mod tests {
         assert_eq!(queue.bytes, 20);
         assert_eq!(write(&mut queue), (vec![20], 20));
         assert_eq!(write(&mut queue), (vec![], 0));
+    }
+
+    #[test]
+    fn a_small_frame_overtakes_only_other_queue_groups_and_within_a_limit() {
+        let sizes_written = |frames: &[(u32, usize)]| {
+            let mut queue = SendQueue::default();
+            for &(group, bytes) in frames {
+                let frame = Frame::write(
+                    LinkFrameKind::Request,
+                    LogStreamId(group),
+                    0,
+                    &vec![0; bytes - 13],
+                );
+                queue.push(frame.into(), false);
+            }
+            write(&mut queue).0
+        };
+        assert_eq!(
+            sizes_written(&[(2, 50_000), (3, 20), (2, 21), (3, 22)]),
+            [20, 22, 50_000, 21]
+        );
+        assert_eq!(
+            sizes_written(&[(2, 50_000), (0, 20), (3, 21)]),
+            [50_000, 20, 21]
+        );
+        assert_eq!(
+            sizes_written(&[(2, 50_000), (3, 20_000), (3, 20_001), (3, 20)]),
+            [20_000, 50_000, 20_001, 20]
+        );
     }
 
     #[test]
