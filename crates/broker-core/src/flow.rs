@@ -64,6 +64,7 @@ mod log_messages;
 mod meter;
 mod paging;
 mod policy;
+mod short_window;
 mod write_throttle;
 mod write_window;
 
@@ -90,6 +91,7 @@ pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
+pub use short_window::PublishVolume;
 pub use write_throttle::{WriteDebt, WriterCount, journal_rate, throttled_rate};
 pub use write_window::WriteWindow;
 

@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use super::short_window::ShortWindow;
+
 /// The window holds what is stored in this time.
 const DRAIN_TIME_TARGET: Duration = Duration::from_millis(500);
 /// Added to every measured window, so that windows that share a disk converge to equal sizes.
@@ -25,6 +27,7 @@ pub struct WriteWindow {
     staged: u64,
     drained: u64,
     window_bytes: u64,
+    short: ShortWindow,
     /// The backlog that is being timed.
     sample: Option<Sample>,
     measured_at: Duration,
@@ -47,6 +50,7 @@ impl Default for WriteWindow {
             staged: 0,
             drained: 0,
             window_bytes: INITIAL_BYTES,
+            short: ShortWindow::default(),
             sample: None,
             measured_at: Duration::ZERO,
             last_drain_time: Duration::ZERO,
@@ -87,6 +91,7 @@ impl WriteWindow {
             self.window_bytes = measured;
         }
         (self.measured_at, self.last_drain_time) = (now, time);
+        self.short.on_sample(bytes, time, now);
     }
 
     /// Returns the bytes up to this position that have no outcome yet.
@@ -106,9 +111,20 @@ impl WriteWindow {
         bytes <= 2 * free_bytes && (bytes <= self.window_bytes || self.is_suspended)
     }
 
+    /// Returns whether the bytes up to this position are also within the short window (`short_window`).
+    #[inline]
+    pub fn admits_beside_quiet(&self, position: u64) -> bool {
+        self.bytes_before(position) <= self.short.bytes || self.is_suspended
+    }
+
     /// Returns whether publishers are so many that their single turns far exceed the window.
     pub fn is_crowded(&self) -> bool {
         self.last_drain_time > 2 * DRAIN_TIME_TARGET
+    }
+
+    /// Call with each [`Self::tick`]. The short window applies while the node has a quiet publisher.
+    pub fn tick_short(&mut self, now: Duration, has_quiet_publisher: bool) {
+        self.short.tick(now, has_quiet_publisher);
     }
 
     /// Call periodically. Returns the backlog if the log is stalled, and otherwise 0.
@@ -123,6 +139,7 @@ impl WriteWindow {
         if self.sample.is_none() && now >= self.measured_at + QUIET_TIME {
             (self.window_bytes, self.last_drain_time) = (INITIAL_BYTES, Duration::ZERO);
         }
+
         self.is_suspended = !is_disk_saturated && now >= self.progress.1 + QUIET_TIME;
         if self.is_suspended { backlog } else { 0 }
     }
@@ -177,6 +194,64 @@ mod tests {
     #[test]
     fn a_fast_disk_is_never_idle_even_if_it_is_distant() {
         assert_eq!(flood(&[0], 1, 300).0, [30_000]);
+    }
+
+    /// Floods a log for a minute, in steps of 100 µs. A quiet publisher arrives after 28 s. The disk stores a turn in
+    /// `turn_steps`, and the outcome takes `latency_steps` at that step. Returns the percentage of the time in which
+    /// the disk was busy, and the median time for which a turn waited for it, both of the second half.
+    fn flood_beside_quiet(turn_steps: u64, latency_steps: impl Fn(u64) -> u64) -> (u64, Duration) {
+        let (mut window, mut position) = (WriteWindow::default(), 0);
+        let (mut disk, mut busy_until, mut waits) = (VecDeque::new(), 0, Vec::new());
+        let time = |steps| Duration::from_micros(100 * steps);
+        for step in 0..600_000 {
+            let has_quiet = step >= 280_000;
+            while window.admits(position, FREE)
+                && (!has_quiet || window.admits_beside_quiet(position))
+            {
+                position = window.stage(TURN, || time(step));
+                let start = step.max(busy_until);
+                waits.extend((step >= 300_000).then_some(start - step));
+                busy_until = start + turn_steps;
+                disk.push_back(busy_until + latency_steps(step));
+            }
+            while disk.pop_front_if(|due| *due <= step).is_some() {
+                window.drain(TURN, || time(step));
+            }
+            if step % 2_000 == 0 {
+                window.tick(time(step), false);
+                window.tick_short(time(step), has_quiet);
+            }
+        }
+        waits.sort_unstable();
+        (
+            waits.len() as u64 * turn_steps / 3_000,
+            time(waits[waits.len() / 2]),
+        )
+    }
+
+    #[test]
+    fn the_short_window_keeps_the_disk_busy_and_its_queue_short() {
+        // A near disk, a cloud volume, a slow disk and a distant leader.
+        for (turn_steps, latency_steps, wait_ms_max) in
+            [(3, 5, 5), (10, 20, 8), (160, 30, 30), (5, 300, 40)]
+        {
+            let (busy_percent, wait) = flood_beside_quiet(turn_steps, |_| latency_steps);
+            assert!(
+                busy_percent >= 95,
+                "{turn_steps}, {latency_steps}: {busy_percent} %"
+            );
+            assert!(
+                wait.as_millis() < wait_ms_max,
+                "{turn_steps}, {latency_steps}: {wait:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_short_window_follows_a_leader_that_moves_away() {
+        let latency_steps = |step| if step < 370_000 { 5 } else { 300 };
+        let (busy_percent, _) = flood_beside_quiet(5, latency_steps);
+        assert!(busy_percent >= 90, "{busy_percent} %");
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use broker_core::flow::{WriteDebt, WriteWindow};
+use broker_core::flow::{PublishVolume, WriteDebt, WriteWindow};
 use parking_lot::Mutex;
 
 use crate::resources::write_backlog::{SharedWindow, WriteBacklog};
@@ -25,12 +25,21 @@ pub(crate) struct WriteHolds {
     has_any: AtomicBool,
     debt: Mutex<WriteDebt>,
     has_debt: AtomicBool,
+    /// Its lock is taken after that of a window.
+    volume: Mutex<PublishVolume>,
 }
 
 impl WriteHolds {
-    /// Counts published bytes against the throttle, if there is one.
+    /// Counts published bytes that must be written.
     #[inline]
     pub(crate) fn charge(&self, backlog: &WriteBacklog, bytes: usize) {
+        backlog.count_published(&mut self.volume.lock(), bytes);
+        self.add_debt(backlog, bytes);
+    }
+
+    /// Counts bytes against the throttle, if there is one.
+    #[inline]
+    fn add_debt(&self, backlog: &WriteBacklog, bytes: usize) {
         if backlog.rate_limit().is_some() {
             let mut debt = self.debt.lock();
             debt.add(bytes as u64, backlog.now());
@@ -72,7 +81,9 @@ impl WriteHolds {
     }
 
     fn is_held(&self, backlog: &WriteBacklog) -> bool {
-        self.any(|window, position| !window.admits(position, backlog.free_bytes()))
+        self.any(|window, position| {
+            !backlog.admits(window, position, || self.volume.lock().is_bulk())
+        })
     }
 
     /// Returns whether the connection must not publish now, by a window, the node's bound or the throttle.
@@ -92,7 +103,7 @@ impl WriteHolds {
     /// Counts a metadata change against the throttle, after the pause for the connection's earlier writes.
     pub(crate) async fn admit_metadata_change(&self, backlog: &WriteBacklog) {
         self.wait_for_throttle(backlog).await;
-        self.charge(backlog, METADATA_CHANGE_BYTES);
+        self.add_debt(backlog, METADATA_CHANGE_BYTES);
     }
 
     /// Waits until the connection may publish again. Cancel safe.
@@ -136,6 +147,26 @@ mod tests {
         assert_eq!([passes(), passes()], [true, false]);
         backlog.set_paging_rate(None);
         assert_eq!([passes(), passes()], [true, true]);
+    }
+
+    #[test]
+    fn the_short_window_holds_only_bulk_publishers_and_only_beside_a_quiet_one() {
+        let (backlog, window) = (backlog(), SharedWindow::default());
+        let [bulk, quiet] = [WriteHolds::default(), WriteHolds::default()];
+        let publish = |holds: &WriteHolds, bytes| {
+            holds.charge(&backlog, bytes);
+            if let Some(position) = backlog.stage(&window, bytes) {
+                holds.add(&window, position);
+            }
+            holds.must_wait(&backlog)
+        };
+        let tick = || backlog.tick(std::iter::empty(), false);
+        bulk.charge(&backlog, 1 << 20);
+        assert!(!publish(&quiet, 100) && !publish(&bulk, 100_000));
+        tick();
+        assert!(!publish(&quiet, 100) && publish(&bulk, 100_000));
+        (0..10).for_each(|_| tick());
+        assert!(!bulk.must_wait(&backlog), "the quiet publisher has ended");
     }
 
     #[test]

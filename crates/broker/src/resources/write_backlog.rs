@@ -6,10 +6,10 @@
 //! a page-out that is behind also limits the publishers' rate.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use broker_core::flow::{WriteDebt, WriteWindow, WriterCount, journal_rate};
+use broker_core::flow::{PublishVolume, WriteDebt, WriteWindow, WriterCount, journal_rate};
 use parking_lot::Mutex;
 use storage::JournalHeadroom;
 use tokio::sync::Notify;
@@ -50,6 +50,10 @@ pub(crate) struct WriteBacklog {
     writers: Mutex<WriterCount>,
     /// What the broker's own publishing owes to the throttle.
     broker_debt: Mutex<WriteDebt>,
+    /// The number of ticks so far.
+    period: AtomicU64,
+    /// The period from which no publisher counts as quiet.
+    quiet_until: AtomicU64,
     drained: Notify,
     /// Held while a large body waits for its reservation, so that large bodies proceed one at a
     /// time.
@@ -76,6 +80,8 @@ impl WriteBacklog {
             remote_paging_rate: AtomicUsize::new(0),
             writers: Mutex::default(),
             broker_debt: Mutex::default(),
+            period: AtomicU64::new(0),
+            quiet_until: AtomicU64::new(0),
             drained: Notify::new(),
             large_bodies: tokio::sync::Mutex::default(),
             stored_bytes: AtomicUsize::new(0),
@@ -140,7 +146,32 @@ impl WriteBacklog {
         self.add(bytes);
         let mut window = window.lock();
         let position = window.stage(bytes as u64, || self.epoch.elapsed());
-        (!window.admits(position, self.free_bytes())).then_some(position)
+        (!self.admits(&window, position, || true)).then_some(position)
+    }
+
+    /// Returns whether the publisher of the bytes up to this position may continue.
+    #[inline]
+    pub(crate) fn admits(
+        &self,
+        window: &WriteWindow,
+        position: u64,
+        is_bulk: impl FnOnce() -> bool,
+    ) -> bool {
+        window.admits(position, self.free_bytes())
+            && (window.admits_beside_quiet(position) || !self.has_quiet_publisher() || !is_bulk())
+    }
+
+    #[inline]
+    fn has_quiet_publisher(&self) -> bool {
+        self.period.load(Ordering::Relaxed) < self.quiet_until.load(Ordering::Relaxed)
+    }
+
+    /// Adds published bytes to a connection's volume, and notes it if that is a quiet publisher.
+    #[inline]
+    pub(crate) fn count_published(&self, volume: &mut PublishVolume, bytes: usize) {
+        if let Some(until) = volume.add(bytes as u64, self.period.load(Ordering::Relaxed)) {
+            self.quiet_until.store(until, Ordering::Relaxed);
+        }
     }
 
     /// Removes staged bytes that have an outcome.
@@ -155,8 +186,13 @@ impl WriteBacklog {
         windows: impl Iterator<Item = SharedWindow>,
         is_disk_saturated: bool,
     ) {
+        self.period.fetch_add(1, Ordering::Relaxed);
         let now = self.epoch.elapsed();
-        let stalled = windows.map(|window| window.lock().tick(now, is_disk_saturated) as usize);
+        let stalled = windows.map(|window| {
+            let mut window = window.lock();
+            window.tick_short(now, self.has_quiet_publisher());
+            window.tick(now, is_disk_saturated) as usize
+        });
         self.stalled_bytes
             .store(self.bytes_max().min(stalled.sum()), Ordering::Relaxed);
         self.drained.notify_waiters();
