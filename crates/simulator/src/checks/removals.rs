@@ -458,7 +458,7 @@ impl<'a> Subject<'a> {
             has_limit || self.has(Setting::RejectPublishDlx),
             "its queue has no such limit",
         )?;
-        let copies = self.timeline.queues.copies();
+        let copies = self.timeline.queues.copies_around(self.copy.queue, at);
         // A purge is observed when it chooses its messages, and removes them once that is committed.
         let is_being_purged = |removal: &Observation| {
             let mut requests = self.timeline.queues.requests.iter();
@@ -470,8 +470,7 @@ impl<'a> Subject<'a> {
                 })
         };
         let present = copies.filter(|copy| {
-            copy.queue == self.copy.queue
-                && copy.arrived < at
+            copy.arrived < at
                 && copy
                     .removals()
                     .next_back()
@@ -483,10 +482,10 @@ impl<'a> Subject<'a> {
         let chosen_at = choice.map_or(at, |seen| seen.at);
         // "Just after a failover, unacknowledged messages count as ready, so `reject-publish` may
         // refuse early" (`docs/internals/replication.md`).
-        let ready =
+        let mut ready =
             present.filter(|copy| !drops || Self { copy, ..*self }.holder(chosen_at).is_none());
         require(
-            ready.count() > LENGTH_LIMIT,
+            ready.nth(LENGTH_LIMIT).is_some(),
             "its queue was within its limit",
         )?;
         self.require_not_held(at)

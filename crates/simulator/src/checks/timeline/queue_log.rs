@@ -1,5 +1,6 @@
 //! An index of what the queues did, and of the requests and the consumers that can explain it.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -74,10 +75,24 @@ pub(in crate::checks) struct ClientRequest {
     pub(in crate::checks) answer: Option<Answer>,
 }
 
+/// A copy that is refused within this time has stayed only briefly.
+const BRIEF_STAY: Duration = Duration::from_millis(1);
+
+/// The positions of all copies. Retries to a full queue can leave so many refused ones that no check may
+/// scan them for each copy.
+#[derive(Default)]
+struct CopiesByStay {
+    /// By their arrival.
+    brief: BTreeMap<Duration, Vec<(MessageId, usize)>>,
+    lasting: BTreeMap<Incarnation, Vec<(MessageId, usize)>>,
+}
+
 #[derive(Default)]
 pub(in crate::checks) struct QueueLog {
     /// By message, in the order of their arrival.
     copies: BTreeMap<MessageId, Vec<MessageCopy>>,
+    /// Built on first use, when the log is complete.
+    by_stay: OnceCell<CopiesByStay>,
     given_up: BTreeMap<MessageId, Vec<GivenUp>>,
     /// From when the first node created each queue until the first one deleted it.
     pub(in crate::checks) lifetimes: BTreeMap<Incarnation, Range<Duration>>,
@@ -164,6 +179,43 @@ impl QueueLog {
 
     pub(in crate::checks) fn copies(&self) -> impl Iterator<Item = &MessageCopy> {
         self.copies.values().flatten()
+    }
+
+    /// Returns the queue's copies, except for refused ones that were certainly not in it at this time.
+    pub(in crate::checks) fn copies_around(
+        &self,
+        queue: Incarnation,
+        at: Duration,
+    ) -> impl Iterator<Item = &MessageCopy> {
+        let index = self.by_stay.get_or_init(|| self.index_by_stay());
+        let brief = index
+            .brief
+            .range(at.saturating_sub(BRIEF_STAY)..=at)
+            .flat_map(|(_, positions)| positions);
+        let positions = brief.chain(index.lasting.get(&queue).into_iter().flatten());
+        let copies = positions.map(|(message, position)| &self.copies[message][*position]);
+        copies.filter(move |copy| copy.queue == queue)
+    }
+
+    fn index_by_stay(&self) -> CopiesByStay {
+        let mut index = CopiesByStay::default();
+        for (position, copy) in self
+            .copies
+            .values()
+            .flat_map(|copies| copies.iter().enumerate())
+        {
+            let is_brief = copy.removals().next_back().is_some_and(|last| {
+                last.step == CopyStep::Removed(RemovalReason::Refused)
+                    && last.at <= copy.arrived + BRIEF_STAY
+            });
+            let positions = if is_brief {
+                index.brief.entry(copy.arrived).or_default()
+            } else {
+                index.lasting.entry(copy.queue).or_default()
+            };
+            positions.push((copy.message, position));
+        }
+        index
     }
 
     pub(in crate::checks) fn copies_of(&self, message: MessageId) -> &[MessageCopy] {
