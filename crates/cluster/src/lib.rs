@@ -36,9 +36,9 @@ pub use group::{
 pub use links::checksum::{PREFIX_BYTES, frame_prefix};
 pub use links::{
     ADDRESS_BYTES_MAX, CallIds, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network,
-    NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, Starts, StoreIdentity,
-    StoredIdentity, StoredStarts, TcpNetwork, TcpOptions, TcpTransport, TickGrid, Transport,
-    UniqueId, Unreachable,
+    NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, SessionEnd, Starts,
+    StoreIdentity, StoredIdentity, StoredStarts, TcpNetwork, TcpOptions, TcpTransport, TickGrid,
+    Transport, UniqueId, Unreachable,
 };
 pub use machine::{
     Abandoned, CommittedEntry, FatalError, RequestId, Scratch, SnapshotMachine, StateMachine,

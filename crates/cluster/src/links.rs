@@ -47,6 +47,7 @@ pub use self::handshake::Secret;
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::network::{Network, NetworkFuture, TcpNetwork};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
+pub use self::session::SessionEnd;
 pub use self::starts::{Starts, StoredStarts};
 pub use self::tcp::{TcpOptions, TcpTransport};
 pub use self::tick_grid::TickGrid;
@@ -144,9 +145,8 @@ pub trait Service: Send + Sync {
         let _ = node;
     }
     /// Called when the session with the node ends. Its messages may have been lost in both directions.
-    /// `has_restarted` says that the node is known to be another process now.
-    fn session_ended(&self, node: NodeId, has_restarted: bool) {
-        let _ = (node, has_restarted);
+    fn session_ended(&self, node: NodeId, cause: SessionEnd) {
+        let _ = (node, cause);
     }
     /// Called after a large backlog of a link has been written.
     fn drained(&self) {}

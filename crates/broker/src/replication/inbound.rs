@@ -7,7 +7,7 @@ use std::sync::Arc;
 use broker_core::metadata::GroupId;
 use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
-use cluster::{NodeId, PeerStatus, Service};
+use cluster::{NodeId, PeerStatus, Service, SessionEnd};
 use smallvec::SmallVec;
 
 use super::Replication;
@@ -88,7 +88,11 @@ impl Service for Replication {
         self.local.engine.target_retries.restart();
     }
 
-    fn session_ended(&self, node: NodeId, has_restarted: bool) {
+    fn session_ended(&self, node: NodeId, cause: SessionEnd) {
+        let has_restarted = cause == SessionEnd::Restart;
+        if cause == SessionEnd::Remote && !self.local.epoch_of(node).has_ended {
+            self.failover.reopen_resyncs_for(node);
+        }
         self.epochs.record_session_change(node, has_restarted);
         self.leader_client.invalidate_attachments(node);
         self.leader_client.settlements.on_link_change(node);

@@ -30,6 +30,17 @@ const DRIFT_DIVISOR: u64 = 1_000;
 /// it, the session ends.
 const UNACKED_BYTES_MAX: usize = 1 << 30;
 
+/// Why a session has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionEnd {
+    /// This node has ended it.
+    Local,
+    /// The other node has ended it, and is still the same process.
+    Remote,
+    /// The other node is another process now.
+    Restart,
+}
+
 /// The sessions with all other nodes.
 pub(super) struct Sessions {
     process: u64,
@@ -137,7 +148,7 @@ impl Links {
     pub fn end_session(&self, node: NodeId) {
         let session = self.sessions.of(node);
         let _in_order = session.events.lock();
-        self.close(node, &session, false);
+        self.close(node, &session, SessionEnd::Local);
         if self.is_up(node) {
             self.open(node, &session);
         }
@@ -224,7 +235,12 @@ impl Links {
                 Reaction::Paired => return self.repeat(from, &mut state),
                 Reaction::Ended { has_restarted } => {
                     drop(state);
-                    self.close(from, &session, has_restarted);
+                    let cause = if has_restarted {
+                        SessionEnd::Restart
+                    } else {
+                        SessionEnd::Remote
+                    };
+                    self.close(from, &session, cause);
                     if self.is_up(from) {
                         self.open(from, &session);
                     }
@@ -258,12 +274,12 @@ impl Links {
     }
 
     /// The caller holds `events`.
-    fn close(&self, node: NodeId, session: &Session, has_restarted: bool) {
+    fn close(&self, node: NodeId, session: &Session, cause: SessionEnd) {
         let mut state = session.state.lock();
         if std::mem::take(&mut state.is_open) {
             state.half = Half::default();
             drop(state);
-            self.notify(|service| service.session_ended(node, has_restarted));
+            self.notify(|service| service.session_ended(node, cause));
         }
     }
 

@@ -82,6 +82,17 @@ impl Resync {
         }
     }
 
+    /// Blocks the deliveries of a leader again, until this node has responded.
+    fn reopen_for(&self, node: NodeId) {
+        let mut awaited = self.awaited.lock();
+        if !self.blocks_deliveries.swap(true, Ordering::AcqRel) {
+            *awaited = Some(AwaitedNodes {
+                nodes: BTreeSet::from([node]),
+                deadline: Instant::now() + RESYNC_TIMEOUT,
+            });
+        }
+    }
+
     /// Records that this node no longer leads the group, and cancels a running resync.
     pub(crate) fn step_down(&self) {
         let mut missing = self.awaited.lock();
@@ -238,6 +249,17 @@ impl Failover {
         }
     }
 
+    /// Waits for a node that has given up on this one while it was cut off. That node's clients still
+    /// hold or have settled their deliveries, which the end of the session requeues here.
+    pub(in crate::replication) fn reopen_resyncs_for(&self, node: NodeId) {
+        let groups = GroupId::up_to(self.local.engine.group_count);
+        for replica in groups.filter_map(|group| self.local.group(group)) {
+            let resync = replica.machine().resync();
+            resync.reopen_for(node);
+            resync.wait_also_for(node);
+        }
+    }
+
     /// Handles a node's message that its resync response is complete.
     pub(in crate::replication) fn on_resync_done(&self, from: NodeId, group: GroupId) {
         if let Some(replica) = self.local.group(group) {
@@ -346,6 +368,19 @@ mod tests {
         assert_eq!(resync.stop_waiting_for(|node| node == NodeId(1)), None);
         assert!(resync.stop_waiting_for(|node| node == NodeId(2)).is_some());
         resync.wait_also_for(NodeId(3));
+        assert!(!resync.blocks_deliveries());
+    }
+
+    #[test]
+    fn only_a_leader_reopens_its_resync() {
+        let resync = Resync::default();
+        resync.reopen_for(NodeId(2));
+        assert_eq!(resync.stop_waiting_for(|_| true), None);
+        resync.begin(BTreeSet::new());
+        assert!(resync.stop_waiting_for(|_| true).is_some());
+        resync.reopen_for(NodeId(2));
+        assert!(resync.blocks_deliveries());
+        assert!(resync.stop_waiting_for(|node| node == NodeId(2)).is_some());
         assert!(!resync.blocks_deliveries());
     }
 
