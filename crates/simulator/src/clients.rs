@@ -181,6 +181,8 @@ struct WorkloadState {
     /// The number of faults that keep the consumers of the last stage away.
     consumer_absences: u32,
     backup: Option<Arc<Archive>>,
+    /// When the latest backup was requested, and how much of it has arrived.
+    backup_progress: (Duration, usize),
 }
 
 impl Workload {
@@ -259,6 +261,10 @@ impl Workload {
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
             Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
         }
+    }
+
+    pub(crate) fn backup_progress(&self) -> (Duration, usize) {
+        self.state.with(|state| state.backup_progress)
     }
 
     pub(crate) fn latest_backup(&self) -> Option<Arc<Archive>> {

@@ -35,6 +35,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(400);
 /// A link retries a queue after up to five seconds. What it holds of a stream is in no queue then.
 const LINK_RETRY_TIME: Duration = Duration::from_secs(6);
+const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// A state that was not reached, with the rule that demands it.
@@ -171,6 +172,24 @@ fn wait_for_backlog(
     }
 }
 
+/// A backup that runs at the timeout may finish while it keeps arriving, because distant links are slow.
+fn wait_for_backup(cluster: &mut Cluster) -> Result<(), Unmet> {
+    let has_backup = |cluster: &Cluster| {
+        let backup = cluster.workload.latest_backup().map(drop);
+        backup.ok_or_else(|| not_live("no backup succeeds".to_owned()))
+    };
+    let mut result = wait_for(cluster, has_backup);
+    while result.is_err() {
+        let (requested_at, bytes) = cluster.workload.backup_progress();
+        result = wait_up_to(BACKUP_SILENCE_MAX, cluster, has_backup);
+        let progress = cluster.workload.backup_progress();
+        if progress.0 != requested_at || progress.1 == bytes {
+            break;
+        }
+    }
+    result
+}
+
 /// Counts the different messages that were acknowledged at the end of the pipeline.
 fn finished_messages(records: &[history::Record], plan: &Plan) -> usize {
     let last = plan.pipeline.as_ref().map(|pipeline| pipeline.last().0);
@@ -253,10 +272,7 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     let healed_at = now();
     cluster.workload.set_healed();
     if cluster.plan.finale == Finale::RestoreAll {
-        wait_for(cluster, |cluster| {
-            let backup = cluster.workload.latest_backup();
-            backup.ok_or_else(|| not_live("no backup succeeds".to_owned()))
-        })?;
+        wait_for_backup(cluster)?;
     }
     wait_for(cluster, |cluster| {
         let mut queues = cluster

@@ -373,6 +373,8 @@ pub(crate) enum Event {
     /// The latest fault is a memory or disk alarm of this node.
     AlarmRaised(u64),
     AlarmCleared(u64),
+    /// Whether this node has a store limit that blocks its publishers.
+    StoreLimit(u64, bool),
     /// The disk of this node may be full until `Recovered`.
     DiskFull(u64),
     /// Until `Recovered`, some links may have this delay.
@@ -462,6 +464,8 @@ impl fmt::Display for Record {
             ),
             Event::AlarmRaised(node) => write!(f, "node {node} raises an alarm"),
             Event::AlarmCleared(node) => write!(f, "node {node} clears an alarm"),
+            Event::StoreLimit(node, true) => write!(f, "node {node} gets a small store limit"),
+            Event::StoreLimit(node, false) => write!(f, "node {node} loses its store limit"),
             Event::DiskFull(node) => write!(f, "node {node} cannot write"),
             Event::LinksDelayed(delay) => write!(f, "links are delayed by {delay:?}"),
             Event::LacksLease(node) => write!(f, "node {node} has no lease"),

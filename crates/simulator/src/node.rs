@@ -264,13 +264,11 @@ impl Node {
     /// Raises or clears an alarm, also for the node's later processes.
     pub(crate) fn set_alarm(&mut self, alarm: Alarm, is_raised: bool) {
         // The store limit is like a queue's own limit: hold timeouts run while it blocks.
-        if alarm != Alarm::StoreLimit {
-            history::record(if is_raised {
-                Event::AlarmRaised(self.number)
-            } else {
-                Event::AlarmCleared(self.number)
-            });
-        }
+        history::record(match (alarm, is_raised) {
+            (Alarm::StoreLimit, _) => Event::StoreLimit(self.number, is_raised),
+            (_, true) => Event::AlarmRaised(self.number),
+            (_, false) => Event::AlarmCleared(self.number),
+        });
         self.alarms.retain(|own| *own != alarm);
         self.alarms.extend(is_raised.then_some(alarm));
         if let Some(process) = &self.process {

@@ -128,12 +128,14 @@ fn overtaken(timeline: &Timeline, connection: &Connection) -> Option<Violation> 
 }
 
 /// Reports a publisher to a classic queue that its healthy node has closed. That queue has no limit
-/// within reach, and is never deleted.
+/// of its own within reach, and is never deleted. A store limit may block it until the hold timeout.
 fn closed_for_home(timeline: &Timeline, connection: &Connection) -> Option<Violation> {
     let (last, at) = (connection.plain.last()?, connection.failed);
+    let blocked_since = at.saturating_sub(hold_timeout(None, last.queue) - CLOCK_RESOLUTION);
     let is_wrong = last.queue == Queue::PlainClassic
         && at < NEVER
         && connection.closed_by_operator == NEVER
+        && !timeline.has_store_limit_throughout(blocked_since..at)
         && !timeline.may_be_cut_off(connection.node, at.saturating_sub(NOTICE_TIME)..at);
     let text = "was published by a client that its node has closed";
     is_wrong.then(|| Violation::of_message(Check::AbsentHome, last, text))

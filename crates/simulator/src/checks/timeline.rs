@@ -116,6 +116,7 @@ pub(super) struct Timeline {
     full_disks: Vec<Period>,
     /// The memory and disk alarms, each with the position of its fault in `disturbances`.
     alarms: Vec<(usize, Period)>,
+    store_limits: Vec<Period>,
     /// The sum of what all processes have counted.
     pub(super) removed: RemovalCounts,
     /// For each queue, its places, each with the time in which it may have been there.
@@ -215,6 +216,16 @@ impl Timeline {
             Event::AlarmRaised(node) => {
                 self.alarms
                     .push((self.disturbances.len() - 1, period(&[node])));
+            }
+            Event::StoreLimit(node, true) => self.store_limits.push(period(&[node])),
+            Event::StoreLimit(node, false) => {
+                for limit in self
+                    .store_limits
+                    .iter_mut()
+                    .filter(|own| own.nodes == [node])
+                {
+                    limit.time.end = limit.time.end.min(at);
+                }
             }
             Event::AlarmCleared(node) => {
                 for (_, alarm) in self

@@ -21,7 +21,7 @@ pub(crate) struct Archive {
 }
 
 pub(super) async fn take(broker: &Broker, workload: &Workload) {
-    match read(broker).await {
+    match read(broker, workload).await {
         Ok(archive) => {
             history::note("a backup is complete".to_owned());
             let archive = Some(Arc::new(archive));
@@ -50,12 +50,15 @@ fn healthy_for() -> Duration {
     recovered_at.map_or(Duration::ZERO, |at| now() - at)
 }
 
-async fn read(broker: &Broker) -> Result<Archive, BackupError> {
+async fn read(broker: &Broker, workload: &Workload) -> Result<Archive, BackupError> {
     let (requested_at, skips_unreachable) = (now(), rand::random());
     let mut backup = broker.begin_backup(skips_unreachable, None).await?;
     let mut bytes = Vec::new();
     while let Some(chunk) = backup.next_chunk().await? {
         bytes.extend_from_slice(&chunk);
+        workload
+            .state
+            .with(|state| state.backup_progress = (requested_at, bytes.len()));
     }
     Ok(Archive {
         requested_at,

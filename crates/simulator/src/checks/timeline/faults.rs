@@ -97,6 +97,12 @@ impl Timeline {
         faults.any(|(position, fault)| fault.overlaps(&time) && !is_alarm(position))
     }
 
+    /// Returns whether a node had a small store limit for all of this time.
+    pub(in crate::checks) fn has_store_limit_throughout(&self, time: Range<Duration>) -> bool {
+        let mut limits = self.store_limits.iter();
+        limits.any(|own| own.time.start <= time.start && time.end <= own.time.end)
+    }
+
     pub(in crate::checks) fn has_full_disk(&self, node: u64, at: Duration) -> bool {
         let mut periods = self.full_disks.iter();
         periods.any(|own| own.nodes == [node] && own.time.contains(&at))
