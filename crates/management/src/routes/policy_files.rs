@@ -156,7 +156,8 @@ fn render_plan(files: &PlannedFiles, owner: FileOwner) -> Value {
     plan["owner"] = json!(owner);
     plan["objects"] = objects.collect();
     plan["kept"] = kept.collect();
-    plan["adopted"] = json!(files.plan.adopted);
+    // The CSV output of every `sluicectl` has the keys in alphabetical order, so a new one must come last.
+    plan["to_adopt"] = json!(files.plan.adopted);
     plan["consequences"] = json!(files.consequences);
     plan
 }

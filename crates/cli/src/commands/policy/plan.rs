@@ -40,7 +40,8 @@ pub(super) fn has_warnings(file: &Path, count: usize) -> Failure {
 /// Warns of keys that the broker has ignored. Its plan then has no count of adopted objects.
 fn warn_of_ignored_keys(file: &Path, files: &PolicyFiles, plan: &Value) {
     let objects = files.state.objects.as_ref();
-    if plan["adopted"].is_null() && objects.is_some_and(|own| own.adopt || !own.external.is_empty())
+    if plan["to_adopt"].is_null()
+        && objects.is_some_and(|own| own.adopt || !own.external.is_empty())
     {
         let what = format!(
             "the broker has ignored `adopt` and `external` in {}",
@@ -262,7 +263,7 @@ fn plan_text(plan: &Value) -> String {
 }
 
 fn adoption_text(plan: &Value) -> String {
-    match plan["adopted"].as_u64() {
+    match plan["to_adopt"].as_u64() {
         Some(count @ 1..) => format!("= adopts {}\n", count_of(count, "existing objects")),
         _ => String::new(),
     }
