@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::contents::{compare_members, compare_streams, is_pipeline_empty};
+use self::contents::{compare_members, compare_streams, is_pipeline_empty, lagging_messages};
 use self::health::{has_new_message, health, is_source_read};
 use crate::checks::{Setup, has_pending_plain, pending_unleased};
 use crate::clients::{self, Role};
@@ -101,7 +101,7 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
         })
     })?;
     let is_empty = |cluster: &Cluster| compare_members(cluster, |queue| queue != Queue::Backlog);
-    wait_for(cluster, is_empty)?;
+    wait_for_members(cluster, is_empty)?;
     // A look at the queues misses a message that is parked, or in a file. The checks report one that
     // never arrives.
     let is_pending = || history::read(|records| has_pending_plain(records, Setup::of(&plan)));
@@ -167,6 +167,23 @@ fn wait_for_backlog(
         match wait_up_to(RETRY_TIMEOUT, cluster, &mut condition) {
             Err(_)
                 if history::read(|records| finished_messages(records, &cluster.plan)) > before => {}
+            result => return result,
+        }
+    }
+}
+
+/// Waits for as long as a member catches up. One with small journal files can be slower than the load.
+fn wait_for_members(
+    cluster: &mut Cluster,
+    condition: impl Fn(&Cluster) -> Result<(), Unmet>,
+) -> Result<(), Unmet> {
+    loop {
+        let before = lagging_messages(cluster);
+        match wait_for(cluster, &condition) {
+            Err(_)
+                if lagging_messages(cluster).is_some_and(|now| {
+                    now > 0 && before.is_some_and(|before| 2 * now < before)
+                }) => {}
             result => return result,
         }
     }

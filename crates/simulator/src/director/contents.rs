@@ -61,6 +61,15 @@ pub(super) fn compare_members(
     Ok(())
 }
 
+/// Returns how many messages of [`Queue::Backlog`] its shortest replica has fewer than its longest.
+pub(super) fn lagging_messages(cluster: &Cluster) -> Option<usize> {
+    let contents = cluster.query(Contents::of).ok()?;
+    let lengths = contents
+        .iter()
+        .filter_map(|own| Some(own.queues.get(Queue::Backlog.name())?.len()));
+    Some(lengths.clone().max()? - lengths.min()?)
+}
+
 /// Succeeds if no message is in a queue or an exchange of the pipeline's virtual hosts.
 pub(super) fn is_pipeline_empty(cluster: &Cluster) -> Result<(), Unmet> {
     let mut contents = cluster.query(Contents::of).map_err(not_live)?;
