@@ -351,8 +351,10 @@ impl Engine {
             }
         }
         if !streams.is_empty() {
+            let ids = smallvec::SmallVec::<[QueueId; 4]>::from_iter(streams.ids());
             streams.apply(self, entry.index, &entry.payload, true);
-            if self.context.seals.has_any() {
+            // A seal ends after the deletion, which may both have happened since the streams were looked up.
+            if self.context.seals.has_any() || !ids.iter().all(|id| self.context.has_queue(*id)) {
                 rejected.extend(self.sealed_positions(&entry.payload).map(|at| at as usize));
             }
         }

@@ -139,6 +139,8 @@ impl Engine {
             || queue.with_state_unloaded(|state| state.is_deleting_if_empty()) == Some(true)
         {
             self.tombstones.add(queue.id);
+            // A message that was routed earlier may still reach the queue when the seal has ended.
+            queue.with_state_unloaded(|state| state.mark_deleting_if_empty());
         }
         let is_remote = matches!(queue.driver, QueueDriver::Remote(_));
         if is_remote && queue.is_durable && !queue.ends_with_its_clients() {

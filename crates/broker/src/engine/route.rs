@@ -153,6 +153,11 @@ impl Route {
         self.exchange.as_ref()
     }
 
+    /// Returns whether it has the store of each delayed exchange in this routing decision.
+    pub(crate) fn has_all_delays(&self, routed: &RouteResult) -> bool {
+        self.delays.len() == routed.delays.len()
+    }
+
     /// Returns the number of target queues.
     pub(crate) fn queue_count(&self) -> u64 {
         (self.transient.len() + self.grouped.len()) as u64

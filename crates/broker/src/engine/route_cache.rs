@@ -116,6 +116,7 @@ impl RouteCache {
     ) -> Result<Arc<Route>, Refusal> {
         let metadata = engine.metadata.read();
         metadata.vhost(vhost)?.route(request, &mut self.routed)?;
+        let version = metadata.version();
         drop(metadata);
         let exchange = self.counters(engine, vhost, request.exchange);
         let routed = &self.routed;
@@ -131,6 +132,10 @@ impl RouteCache {
             return Ok(route.clone());
         }
         let route = Arc::new(Route::resolve(engine, vhost, routed).with_exchange(exchange));
+        // A delayed exchange never returns a message, so its publisher must learn that it has just been deleted.
+        if !route.has_all_delays(routed) && engine.metadata.read().version() != version {
+            return self.find(engine, vhost, request);
+        }
         if let Some(queue) = only_queue
             && route.queue_count() == 1
             && self.by_queue.len() < ROUTES_CACHED_MAX

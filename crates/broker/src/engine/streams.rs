@@ -85,6 +85,10 @@ impl<'a> StreamBatch<'a> {
         self.0.is_empty()
     }
 
+    pub(super) fn ids(&self) -> impl Iterator<Item = QueueId> {
+        self.0.keys().copied().map(QueueId)
+    }
+
     /// Applies the batch to each of the streams that does not include it yet.
     pub(super) fn apply(mut self, engine: &Engine, index: u64, batch: &'a Bytes, is_leading: bool) {
         self.collect_parts(batch);

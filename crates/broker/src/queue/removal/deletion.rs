@@ -141,6 +141,10 @@ impl QueueState {
         self.is_deleting_if_empty
     }
 
+    pub(crate) fn mark_deleting_if_empty(&mut self) {
+        self.is_deleting_if_empty = true;
+    }
+
     /// Returns whether the queue is deleted or about to be.
     pub(crate) fn is_deleting(&self, now: Timestamp) -> bool {
         self.deleted || now < self.deleting_until
