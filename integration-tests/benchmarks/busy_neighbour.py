@@ -2,8 +2,8 @@
 """Measure how much a busy queue delays the confirms of a quiet one, on three nodes.
 
 In `import`, 200 messages a second go beside a publisher of 2 kB that keeps 1,000 unconfirmed. In
-`large`, 1,000 a second go beside five messages of 4 MB a second. Each load runs alone, and then both
-run through the same node. One node leads both queues.
+`large`, 1,000 a second go beside five messages of 4 MB a second. Each load runs alone, and then
+both run through the same node. One node leads both queues.
 
     integration-tests/benchmarks/busy_neighbour.py --broker old=PATH --broker new=PATH
 """
