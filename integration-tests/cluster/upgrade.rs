@@ -202,8 +202,11 @@ impl Cluster {
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
-        node.process
-            .expect_unready_start(None, &[], "format version");
+        node.process.expect_unready_start(
+            None,
+            &[],
+            "has format version 6, but this release supports only versions up to 5",
+        );
         node.process.empty_disk();
         node.process.restart();
         node.sluicectl("health ready");
