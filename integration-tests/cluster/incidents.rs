@@ -3,12 +3,13 @@
 use integration_tests::{ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::{Value, json};
 
+use crate::classic_queues::sluicectl;
 use crate::local_cluster::{TestCluster, others};
 
 /// Returns the queue's timeouts in the list and in `why`, and its dead letters in the problem.
 fn seen_by(cluster: &TestCluster, node: u64) -> Value {
     let http = cluster.http(node);
-    let incidents = http.get("/api/incidents/%2F/jobs");
+    let incidents = http.get("/api/incidents/%2F/jobs?all_nodes=true");
     let incidents = incidents.as_array().into_iter().flatten();
     let timeouts = incidents.filter(|own| own["kind"] == "delivery-timed-out");
     let why = http.get("/api/queues/%2F/jobs/why");
@@ -45,6 +46,14 @@ fn timeouts_and_dead_letters_are_shown_by_all_nodes_and_outlive_the_leader() {
     for node in 1..=3 {
         expect_soon("the incident", &expected, || seen_by(&cluster, node));
     }
+    let own_lists = [1, 2, 3].map(|node| cluster.http(node).get("/api/incidents").to_string());
+    assert_eq!(
+        own_lists.concat().matches("delivery-timed-out").count(),
+        2,
+        "a script that asks every node gets each incident once"
+    );
+    let (_, listed) = sluicectl(&cluster, "list incidents --all-nodes");
+    assert_eq!(listed.matches("delivery-timed-out").count(), 2, "{listed}");
     cluster.kill(leader);
     for node in others(leader) {
         cluster.channel(node).expect_ready("jobs", 0);

@@ -309,6 +309,8 @@ fn a_client_that_leaks_channels_is_listed_as_an_incident_with_the_next_step() {
     for part in ["127.0.0.1:40001", "has 1000 channels", "close each channel"] {
         assert!(listed.contains(part), "{listed}");
     }
+    let of_cluster = server.run("list incidents --all-nodes").ok();
+    assert!(of_cluster.contains("NODE") && !listed.contains("NODE"));
 }
 
 #[test]

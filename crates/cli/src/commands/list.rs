@@ -35,12 +35,19 @@ pub(crate) struct List {
     /// Maximum number of rows to show.
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
+    /// List the incidents of all nodes, instead of those of the node that is asked.
+    #[arg(long)]
+    all_nodes: bool,
     #[command(flatten)]
     watch: WatchOption,
 }
 
 impl List {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
+        if self.all_nodes && self.kind != ObjectKind::Incidents {
+            return Err(Failure::usage("--all-nodes applies only to incidents")
+                .next_step("leave the option out"));
+        }
         self.watch.run(|| {
             let rows = self.fetch(context)?;
             let mut columns = self.kind.columns().to_vec();
@@ -49,6 +56,9 @@ impl List {
                 && let Some(at) = columns.iter().position(|(_, field)| *field == "consumers")
             {
                 columns.insert(at, DELAYED);
+            }
+            if self.all_nodes {
+                columns.insert(1, ("NODE", "node"));
             }
             context.print_rows(&rows, &columns, self.kind.name_field())
         })
@@ -104,6 +114,9 @@ impl List {
         }
         if self.reverse {
             query.push("sort_reverse=true".into());
+        }
+        if self.all_nodes {
+            query.push("all_nodes=true".into());
         }
         // Request only the displayed fields to keep the response small. Nested fields still arrive
         // whole, and so does JSON output without `--columns`.

@@ -36,7 +36,8 @@ pub(crate) fn local_lists(api: &Api, known: &[(u32, u64)]) -> Vec<IncidentList> 
     lists
 }
 
-fn own_incidents(api: &Api) -> Vec<(u64, NodeIncident)> {
+/// Returns this node's incidents, oldest first, each with its wall time.
+pub(crate) fn own_incidents(api: &Api) -> Vec<(u64, NodeIncident)> {
     let node = api.broker().cluster_node().map(|_| api.node().to_owned());
     let rendered = api.broker().recent_incidents().into_iter().map(|own| {
         let mut shown = NodeIncident::default();

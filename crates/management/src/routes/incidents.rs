@@ -1,4 +1,4 @@
-//! Routes for incidents: the most recent ones of all nodes, and this node's count of each kind.
+//! Routes for incidents: the most recent ones of this node or of all, and this node's count of each kind.
 
 use axum::Json;
 use axum::extract::State;
@@ -13,20 +13,36 @@ use crate::diagnosis::incidents;
 use crate::error::Result;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
+use crate::http::operation_spec::QueryParameter;
 use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
+const LIST_QUERY: &[QueryParameter] = &[QueryParameter {
+    name: "all_nodes",
+    json_type: "boolean",
+    description: "List the incidents of all nodes, instead of those of the node that is asked.",
+}];
+
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/incidents", get(list).returns_pages::<NodeIncident>())
+        .route(
+            "/incidents",
+            get(list)
+                .with_query(LIST_QUERY)
+                .returns_pages::<NodeIncident>(),
+        )
         .route(
             "/incidents/{vhost}",
-            get(in_vhost).returns_pages::<NodeIncident>(),
+            get(in_vhost)
+                .with_query(LIST_QUERY)
+                .returns_pages::<NodeIncident>(),
         )
         .route(
             "/incidents/{vhost}/{queue}",
-            get(in_queue).returns_pages::<NodeIncident>(),
+            get(in_queue)
+                .with_query(LIST_QUERY)
+                .returns_pages::<NodeIncident>(),
         )
         .route(
             "/incident-counts",
@@ -73,8 +89,12 @@ async fn list_response(
     query: &ListQuery,
     is_wanted: impl Fn(&Incident) -> bool,
 ) -> Result<Response> {
-    incidents::refresh(api).await;
-    let mut found = incidents::select(api, |_| true);
+    let mut found = if query.is_true("all_nodes") {
+        incidents::refresh(api).await;
+        incidents::select(api, |_| true)
+    } else {
+        Vec::from_iter(incidents::own_incidents(api).into_iter().rev())
+    };
     found.retain(|(_, own)| is_wanted(&own.incident));
     query.respond(
         found,

@@ -116,7 +116,7 @@ function overviewTab(queue, current) {
     live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
       table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
     live('Message balance', why, balanceTable),
-    live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?page=1&page_size=10`), incidentTable),
+    live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?all_nodes=true&page=1&page_size=10`), incidentTable),
   ];
 }
 
