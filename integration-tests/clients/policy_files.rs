@@ -617,7 +617,8 @@ fn removing_an_entry_from_an_export_removes_its_object() {
     let fixture = Fixture::start("", false);
     let former = json!({"password": "secret", "tags": "administrator"});
     fixture.broker.http().put("/api/users/former", &former);
-    let exported = fixture.sluicectl(0, "policy export").0 + "prune: true\n";
+    assert!(!fixture.sluicectl(0, "policy export").0.contains("adopt"));
+    let exported = fixture.sluicectl(0, "policy export --adopt").0 + "prune: true\n";
     fixture.write("p.yaml", &exported);
     fixture.sluicectl(0, "policy drift p.yaml");
     assert!(

@@ -85,6 +85,9 @@ pub(crate) enum Policy {
         /// Convert this definitions file (JSON or YAML, `-` for standard input) without a broker.
         #[arg(long, value_name = "FILE")]
         from: Option<String>,
+        /// Write `adopt: true`, so that the file takes over the objects that exist and can prune them.
+        #[arg(long)]
+        adopt: bool,
     },
     /// Show a queue's policies and the source of each effective setting.
     Why(QueueArgument),
@@ -130,7 +133,7 @@ impl Policy {
                 files => plan::drift(context, file, files, *owner),
             },
             Self::Accept { id } => accept(context, id),
-            Self::Export { from } => export(context, from.as_deref()),
+            Self::Export { from, adopt } => export(context, from.as_deref(), *adopt),
             Self::Why(queue) => why(context, queue),
         }
     }
@@ -241,7 +244,7 @@ fn accept(context: &CommandContext, id: &str) -> Result<()> {
     Ok(())
 }
 
-fn export(context: &CommandContext, from: Option<&str>) -> Result<()> {
+fn export(context: &CommandContext, from: Option<&str>, adopts: bool) -> Result<()> {
     let document = match from {
         Some(file) => definitions::read(file)?,
         None => context.client()?.get(&format!(
@@ -258,6 +261,7 @@ fn export(context: &CommandContext, from: Option<&str>) -> Result<()> {
         definitions,
         defaults.unwrap_or_default(),
         &VhostName::new(context.vhost()),
+        adopts,
     );
     let export = export.map_err(|refusal| cannot(refusal.to_string()))?;
     for warning in &export.warnings {

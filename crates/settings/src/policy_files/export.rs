@@ -81,7 +81,7 @@ struct Exporter {
 }
 
 /// Writes definitions and the defaults of their vhosts as a policy file. Objects that name no vhost
-/// are put into `vhost`.
+/// are put into `vhost`. With `adopts`, the file has `adopt: true`.
 ///
 /// # Errors
 /// The definitions cannot be imported at all.
@@ -89,6 +89,7 @@ pub fn export_policy_file(
     mut definitions: Definitions,
     defaults: Vec<FileDefaults>,
     vhost: &VhostName,
+    adopts: bool,
 ) -> Result<Export, Refusal> {
     let mut exporter = Exporter {
         warnings: Vec::new(),
@@ -133,7 +134,7 @@ pub fn export_policy_file(
     });
     let file = Fields::default()
         .with("version", 2)
-        .with("adopt", true)
+        .unless_empty("adopt", adopts)
         .list("users", users)
         .with("vhosts", Fields(vhosts.collect()));
     let text = serde_yaml::to_string(&PolicyValue::from(file))

@@ -97,7 +97,7 @@ fn definitions() -> impl Strategy<Value = Definitions> {
 
 fn export(metadata: &Metadata) -> String {
     let definitions = Definitions::of_cluster(metadata, &Default::default());
-    export_policy_file(definitions, Vec::new(), &VhostName::new("/"))
+    export_policy_file(definitions, Vec::new(), &VhostName::new("/"), true)
         .unwrap()
         .text
 }

@@ -568,8 +568,13 @@ fn an_export_is_a_valid_file_with_the_same_objects_and_no_plain_password() {
     let applied = plan(&state, &empty).after;
     let definitions =
         broker_core::definitions::Definitions::of_cluster(&applied, &Default::default());
-    let export = export_policy_file(definitions, state.defaults.clone(), &VhostName::new("/"))
-        .expect("an export");
+    let export = export_policy_file(
+        definitions,
+        state.defaults.clone(),
+        &VhostName::new("/"),
+        false,
+    )
+    .expect("an export");
     assert_eq!(export.warnings.len(), 1, "{:?}", export.warnings);
     assert!(
         export.text.contains("expires: 7d") && !export.text.contains("u:p@"),
