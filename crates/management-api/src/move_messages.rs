@@ -40,6 +40,7 @@ pub struct MoveBatch<F: Default = MessageSelector> {
 /// A [`MoveBatch`] with the address of the messages that it moves to a queue.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "MoveRequest"))]
 #[non_exhaustive]
 pub struct MoveBatchWithAddress {
     /// The messages and their destination.
