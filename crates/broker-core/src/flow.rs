@@ -93,7 +93,7 @@ pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
 pub use short_window::PublishVolume;
 pub use write_throttle::{WriteDebt, WriterCount, journal_rate, throttled_rate};
-pub use write_window::WriteWindow;
+pub use write_window::{NodeLoad, WriteWindow};
 
 /// Default for the longest time that a message waits for an overfull queue, in milliseconds.
 // Qpid JMS: qpid.flow_control_wait_failure

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 /// The short window holds what is stored in twice the log's shortest drain time, plus this.
 const DELAY_TARGET: Duration = Duration::from_micros(3_500);
+/// The window begins with this size, and never has less.
 const BYTES_MIN: u64 = 64 << 10;
+/// A sample counts as at most this multiple of its bytes, because a very short time is inexact.
 const GROWTH_FACTOR: f64 = 4.0;
 /// The shortest drain time is measured anew after this long, because the leader may have moved.
 const BASE_TIME_LIFETIME: Duration = Duration::from_secs(10);
@@ -70,8 +72,10 @@ pub struct PublishVolume {
 }
 
 impl PublishVolume {
-    /// Counts published bytes. Once in each period, a quiet publisher gets the period until which
-    /// the short windows apply for it. A new publisher is not quiet, because it may be a bulk publisher.
+    /// Counts published bytes. If they are the first of a period and the publisher has been quiet, returns
+    /// the period in which the short windows may end.
+    ///
+    /// A publisher is judged by its previous period, so a new one does not count as quiet yet.
     #[inline]
     pub fn add(&mut self, bytes: u64, period: u64) -> Option<u64> {
         if period == self.period {

@@ -18,7 +18,16 @@ const INITIAL_BYTES: u64 = 256 << 10;
 /// The window grows to at most this multiple of the bytes that were timed.
 const GROWTH_FACTOR: u64 = 4;
 /// A log is stalled, or its window out of date, after this long without a sign of the opposite.
-const QUIET_TIME: Duration = Duration::from_secs(2);
+const STALE_TIME: Duration = Duration::from_secs(2);
+
+/// What all windows of a node have in common at a tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeLoad {
+    /// Whether the node's own disk explains a stall.
+    pub is_disk_saturated: bool,
+    /// Whether the short windows apply.
+    pub has_quiet_publisher: bool,
+}
 
 /// The window of one log on one node. Times are those of a monotonic clock, which is read only
 /// while a backlog is timed.
@@ -122,25 +131,20 @@ impl WriteWindow {
         self.last_drain_time > 2 * DRAIN_TIME_TARGET
     }
 
-    /// Call with each [`Self::tick`]. The short window applies while the node has a quiet publisher.
-    pub fn tick_short(&mut self, now: Duration, has_quiet_publisher: bool) {
-        self.short.tick(now, has_quiet_publisher);
-    }
-
     /// Call periodically. Returns the backlog if the log is stalled, and otherwise 0.
     ///
     /// Unless the disk explains a stall, the log probably lacks a leader. Its window is then
     /// suspended, because a connection that is not read cannot use other queues either.
-    pub fn tick(&mut self, now: Duration, is_disk_saturated: bool) -> u64 {
+    pub fn tick(&mut self, now: Duration, node: NodeLoad) -> u64 {
+        self.short.tick(now, node.has_quiet_publisher);
         let backlog = self.bytes_before(self.staged);
         if backlog == 0 || self.drained != self.progress.0 {
             self.progress = (self.drained, now);
         }
-        if self.sample.is_none() && now >= self.measured_at + QUIET_TIME {
+        if self.sample.is_none() && now >= self.measured_at + STALE_TIME {
             (self.window_bytes, self.last_drain_time) = (INITIAL_BYTES, Duration::ZERO);
         }
-
-        self.is_suspended = !is_disk_saturated && now >= self.progress.1 + QUIET_TIME;
+        self.is_suspended = !node.is_disk_saturated && now >= self.progress.1 + STALE_TIME;
         if self.is_suspended { backlog } else { 0 }
     }
 }
@@ -218,8 +222,11 @@ mod tests {
                 window.drain(TURN, || time(step));
             }
             if step % 2_000 == 0 {
-                window.tick(time(step), false);
-                window.tick_short(time(step), has_quiet);
+                let node = NodeLoad {
+                    has_quiet_publisher: has_quiet,
+                    ..NodeLoad::default()
+                };
+                window.tick(time(step), node);
             }
         }
         waits.sort_unstable();
@@ -258,11 +265,15 @@ mod tests {
     fn a_log_that_stalls_beside_an_idle_disk_is_bounded_only_by_memory() {
         let mut window = WriteWindow::default();
         let end = window.stage(10 * TURN, || Duration::ZERO);
-        assert_eq!(window.tick(QUIET_TIME, true), 0);
+        let saturated = NodeLoad {
+            is_disk_saturated: true,
+            ..NodeLoad::default()
+        };
+        assert_eq!(window.tick(STALE_TIME, saturated), 0);
         assert!(!window.admits(end, FREE));
-        assert_eq!(window.tick(QUIET_TIME, false), end);
+        assert_eq!(window.tick(STALE_TIME, NodeLoad::default()), end);
         assert!(window.admits(end, 5 * TURN) && !window.admits(end, 4 * TURN));
-        window.drain(TURN, || QUIET_TIME);
+        window.drain(TURN, || STALE_TIME);
         assert!(!window.admits(end, FREE));
     }
 }

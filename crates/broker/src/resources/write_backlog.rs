@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use broker_core::flow::{PublishVolume, WriteDebt, WriteWindow, WriterCount, journal_rate};
+use broker_core::flow::{
+    NodeLoad, PublishVolume, WriteDebt, WriteWindow, WriterCount, journal_rate,
+};
 use parking_lot::Mutex;
 use storage::JournalHeadroom;
 use tokio::sync::Notify;
@@ -188,11 +190,11 @@ impl WriteBacklog {
     ) {
         self.period.fetch_add(1, Ordering::Relaxed);
         let now = self.epoch.elapsed();
-        let stalled = windows.map(|window| {
-            let mut window = window.lock();
-            window.tick_short(now, self.has_quiet_publisher());
-            window.tick(now, is_disk_saturated) as usize
-        });
+        let node = NodeLoad {
+            is_disk_saturated,
+            has_quiet_publisher: self.has_quiet_publisher(),
+        };
+        let stalled = windows.map(|window| window.lock().tick(now, node) as usize);
         self.stalled_bytes
             .store(self.bytes_max().min(stalled.sum()), Ordering::Relaxed);
         self.drained.notify_waiters();
