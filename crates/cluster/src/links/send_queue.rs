@@ -91,7 +91,7 @@ impl QueuedFrame {
 #[derive(Default)]
 pub(super) struct SendQueue {
     urgent: Vec<QueuedFrame>,
-    /// The bytes in `urgent` of frames that are not.
+    /// The bytes of the ordinary frames that were put into `urgent` to overtake those of other groups.
     overtaking_bytes: usize,
     waiting: VecDeque<QueuedFrame>,
     /// The bytes in `urgent` and `waiting`.

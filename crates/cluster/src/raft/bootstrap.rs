@@ -294,7 +294,7 @@ impl Bootstrap {
             (false, false) => Participation::Full,
         };
         Self {
-            first_term: logged_term(&replica),
+            first_term: replica.logged_term(),
             replica,
             participation: AtomicU8::new(participation as u8),
             since: Instant::now(),
@@ -594,12 +594,12 @@ impl Bootstrap {
     pub(super) fn lacks_generation(&self) -> bool {
         self.crash_start.passes_over_tail()
             && self.may_lack_last_write()
-            && terms::generation(logged_term(&self.replica)) == terms::generation(self.first_term)
+            && terms::generation(self.replica.logged_term()) == terms::generation(self.first_term)
     }
 
     /// Returns whether terms have been skipped since this member's start.
     pub(super) fn has_skipped_terms(&self) -> bool {
-        logged_term(&self.replica) >= self.first_term + terms::SKIPPED_MIN
+        self.replica.logged_term() >= self.first_term + terms::SKIPPED_MIN
     }
 
     async fn may_vote_after_crash(&self, last: Option<LogId>) -> bool {
@@ -760,10 +760,6 @@ impl Bootstrap {
             }
         }
     }
-}
-
-fn logged_term(replica: &Replica) -> u64 {
-    replica.log.vote().map_or(0, |vote| vote.leader_id.term)
 }
 
 fn encode_blank_probe(incarnation: u64) -> Vec<u8> {

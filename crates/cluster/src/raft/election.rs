@@ -210,11 +210,7 @@ impl<M: SnapshotMachine> GroupState<M> {
 
     /// Moves this member to a much later term (`terms`). Returns `None` if openraft has stopped.
     pub(super) async fn skip_terms(&self, raft: &Raft) -> Option<()> {
-        let term = self
-            .replica
-            .log
-            .vote()
-            .map_or(0, |vote| vote.leader_id.term);
+        let term = self.replica.logged_term();
         let generation = terms::generation(term) + u64::from(self.bootstrap.lacks_generation());
         // openraft has no call that sets a term, so this is a vote for no node.
         let vote = Vote::new(terms::after_lost_ones(term, generation), NOBODY);

@@ -76,6 +76,11 @@ impl Replica {
         }
     }
 
+    /// Returns the term of the stored vote, or 0 if there is none.
+    pub(super) fn logged_term(&self) -> u64 {
+        self.log.vote().map_or(0, |vote| vote.leader_id.term)
+    }
+
     pub(super) fn node(&self) -> NodeId {
         self.links.node()
     }
