@@ -157,19 +157,32 @@ fn wait_up_to<T>(
     }
 }
 
+/// Waits in rounds of `timeout`, for as long as each round makes progress between two results of `measure`.
+fn wait_while_progressing<T>(
+    timeout: Duration,
+    cluster: &mut Cluster,
+    mut condition: impl FnMut(&Cluster) -> Result<(), Unmet>,
+    measure: impl Fn(&Cluster) -> T,
+    is_progress: impl Fn(T, T) -> bool,
+) -> Result<(), Unmet> {
+    loop {
+        let before = measure(cluster);
+        let result = wait_up_to(timeout, cluster, &mut condition);
+        if result.is_ok() || !is_progress(before, measure(cluster)) {
+            return result;
+        }
+    }
+}
+
 /// Waits for as long as a backlog of the pipeline shrinks, however long that takes.
 fn wait_for_backlog(
     cluster: &mut Cluster,
-    mut condition: impl FnMut(&Cluster) -> Result<(), Unmet>,
+    condition: impl FnMut(&Cluster) -> Result<(), Unmet>,
 ) -> Result<(), Unmet> {
-    loop {
-        let before = history::read(|records| finished_messages(records, &cluster.plan));
-        match wait_up_to(RETRY_TIMEOUT, cluster, &mut condition) {
-            Err(_)
-                if history::read(|records| finished_messages(records, &cluster.plan)) > before => {}
-            result => return result,
-        }
-    }
+    let finished =
+        |cluster: &Cluster| history::read(|records| finished_messages(records, &cluster.plan));
+    let grows = |before, now| now > before;
+    wait_while_progressing(RETRY_TIMEOUT, cluster, condition, finished, grows)
 }
 
 /// Waits for as long as a member catches up. One with small journal files can be slower than the load.
@@ -177,16 +190,9 @@ fn wait_for_members(
     cluster: &mut Cluster,
     condition: impl Fn(&Cluster) -> Result<(), Unmet>,
 ) -> Result<(), Unmet> {
-    loop {
-        let before = lagging_messages(cluster);
-        match wait_for(cluster, &condition) {
-            Err(_)
-                if lagging_messages(cluster).is_some_and(|now| {
-                    now > 0 && before.is_some_and(|before| 2 * now < before)
-                }) => {}
-            result => return result,
-        }
-    }
+    let halves =
+        |before, now| matches!((before, now), (Some(before), Some(now @ 1..)) if 2 * now < before);
+    wait_while_progressing(TIMEOUT, cluster, condition, lagging_messages, halves)
 }
 
 /// A backup that runs at the timeout may finish while it keeps arriving, because distant links are slow.
@@ -195,16 +201,15 @@ fn wait_for_backup(cluster: &mut Cluster) -> Result<(), Unmet> {
         let backup = cluster.workload.latest_backup().map(drop);
         backup.ok_or_else(|| not_live("no backup succeeds".to_owned()))
     };
-    let mut result = wait_for(cluster, has_backup);
-    while result.is_err() {
-        let (requested_at, bytes) = cluster.workload.backup_progress();
-        result = wait_up_to(BACKUP_SILENCE_MAX, cluster, has_backup);
-        let progress = cluster.workload.backup_progress();
-        if progress.0 != requested_at || progress.1 == bytes {
-            break;
-        }
-    }
-    result
+    wait_for(cluster, has_backup).or_else(|_| {
+        wait_while_progressing(
+            BACKUP_SILENCE_MAX,
+            cluster,
+            has_backup,
+            |cluster| cluster.workload.backup_progress(),
+            |(requested_at, bytes), now| now.0 == requested_at && now.1 != bytes,
+        )
+    })
 }
 
 /// Counts the different messages that were acknowledged at the end of the pipeline.

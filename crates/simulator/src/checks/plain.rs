@@ -135,7 +135,7 @@ fn closed_for_home(timeline: &Timeline, connection: &Connection) -> Option<Viola
     let is_wrong = last.queue == Queue::PlainClassic
         && at < NEVER
         && connection.closed_by_operator == NEVER
-        && !timeline.has_store_limit_throughout(blocked_since..at)
+        && !timeline.has_store_limit_throughout(connection.node, last.queue, blocked_since..at)
         && !timeline.may_be_cut_off(connection.node, at.saturating_sub(NOTICE_TIME)..at);
     let text = "was published by a client that its node has closed";
     is_wrong.then(|| Violation::of_message(Check::AbsentHome, last, text))

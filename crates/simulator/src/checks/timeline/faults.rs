@@ -97,9 +97,18 @@ impl Timeline {
         faults.any(|(position, fault)| fault.overlaps(&time) && !is_alarm(position))
     }
 
-    /// Returns whether a node had a small store limit for all of this time.
-    pub(in crate::checks) fn has_store_limit_throughout(&self, time: Range<Duration>) -> bool {
-        let mut limits = self.store_limits.iter();
+    /// Returns whether a publisher's node, or one that has led its queue, had a small store limit for all
+    /// of this time.
+    pub(in crate::checks) fn has_store_limit_throughout(
+        &self,
+        node: u64,
+        queue: Queue,
+        time: Range<Duration>,
+    ) -> bool {
+        let leaders = self.leaders_of(queue, &time);
+        let mut limits = self.store_limits.iter().filter(|own| {
+            own.nodes.contains(&node) || leaders.iter().any(|leader| own.nodes.contains(leader))
+        });
         limits.any(|own| own.time.start <= time.start && time.end <= own.time.end)
     }
 
