@@ -65,7 +65,7 @@ pub(super) async fn publish(
 }
 
 /// Publishes without a limit on unconfirmed messages while the overload lasts.
-async fn flood(connection: &mut Connection, workload: &Workload) -> Result<(), Refusal> {
+pub(super) async fn flood(connection: &mut Connection, workload: &Workload) -> Result<(), Refusal> {
     while workload.state.with(|state| state.is_flooding) {
         if !connection.is_blocked() {
             connection

@@ -48,7 +48,7 @@ impl PendingActs {
 /// Returns the client that does an act.
 pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
     match act {
-        Act::Publish(_) | Act::PublishLarge => Role::Publisher(queue),
+        Act::Publish(_) | Act::PublishLarge | Act::Flood => Role::Publisher(queue),
         Act::Get => Role::Poller(queue),
         Act::Consume
         | Act::Settle(_)
@@ -94,8 +94,10 @@ async fn follow(
             Some(act) => {
                 perform(connection, &act, role.queue(), workload).await?;
                 pending.list.with(VecDeque::pop_front);
-                if act == Act::Close {
-                    break;
+                match act {
+                    Act::Close => break,
+                    Act::Flood => publisher::flood(connection, workload).await?,
+                    _ => {}
                 }
             }
             None => tokio::select! {
@@ -215,7 +217,7 @@ async fn perform(
         }
         Act::Rebalance => broker.rebalance(),
         Act::Backup => backup::take(&broker, workload).await,
-        Act::Close | Act::Idle | Act::Cause(_) => {}
+        Act::Close | Act::Flood | Act::Idle | Act::Cause(_) => {}
     }
     Ok(())
 }

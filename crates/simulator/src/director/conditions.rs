@@ -1,12 +1,14 @@
 //! Decides whether a condition of a script holds, from the history or by asking one node.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker::admin::{GroupView, ReplicaStatus};
 
 use crate::cluster::Cluster;
-use crate::history::{self, CopyStep, Event, Step};
+use crate::history::{self, CopyStep, Event, MessageId, Step};
 use crate::places;
 use crate::plan::Machine;
 use crate::plan::operations::GROUP;
@@ -19,6 +21,20 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
         Condition::Confirms(count) => {
             let confirms = count_client_steps(queue, |step| step == Step::Confirmed);
             require("the number of confirms", confirms, count)
+        }
+        Condition::MedianConfirmBelow(time_max) => match median_confirm_time(queue) {
+            Some(time) if time < time_max => Ok(()),
+            time => Err(format!("the median confirm took {time:?}")),
+        },
+        Condition::ConfirmsWithin(count, time) => {
+            let steps = client_steps(queue);
+            let end = steps
+                .first()
+                .map_or(time, |(first_at, ..)| *first_at + time);
+            let confirms = steps
+                .iter()
+                .filter(|(at, _, step)| *step == Step::Confirmed && *at < end);
+            require("the number of confirms", confirms.count().min(count), count)
         }
         Condition::Deliveries(count) => {
             let deliveries = count_client_steps(queue, |step| {
@@ -108,16 +124,44 @@ fn count_events(is_counted: impl Fn(&Event) -> bool) -> usize {
     })
 }
 
-fn count_client_steps(of: Queue, is_counted: fn(Step) -> bool) -> usize {
-    count_events(
-        |event| matches!(*event, Event::Message { queue, step, .. } if queue == of && is_counted(step)),
-    )
+/// Returns what the clients of a queue have done and received, each with its time.
+fn client_steps(of: Queue) -> Vec<(Duration, MessageId, Step)> {
+    history::read(|records| {
+        let steps = records.iter().filter_map(|record| match record.event {
+            Event::Message {
+                queue,
+                message,
+                step,
+                ..
+            } if queue == of => Some((record.at, message, step)),
+            _ => None,
+        });
+        steps.collect()
+    })
+}
+
+fn count_client_steps(queue: Queue, is_counted: fn(Step) -> bool) -> usize {
+    let steps = client_steps(queue).into_iter();
+    steps.filter(|(.., step)| is_counted(*step)).count()
 }
 
 fn count_queue_steps(of: Queue, is_counted: fn(CopyStep) -> bool) -> usize {
     count_events(
         |event| matches!(*event, Event::Copy { queue, step, .. } if queue.queue == of && is_counted(step)),
     )
+}
+
+fn median_confirm_time(queue: Queue) -> Option<Duration> {
+    let (mut published_at, mut times) = (BTreeMap::new(), Vec::new());
+    for (at, message, step) in client_steps(queue) {
+        match step {
+            Step::Published => drop(published_at.insert(message, at)),
+            Step::Confirmed => times.push(at - published_at[&message]),
+            _ => {}
+        }
+    }
+    times.sort_unstable();
+    times.get(times.len() / 2).copied()
 }
 
 fn has_election_since_fault() -> bool {

@@ -24,6 +24,8 @@ pub(crate) enum Act {
     Publish(usize),
     /// Publishes messages that together exceed the delivery window of another node.
     PublishLarge,
+    /// Succeeds at once, and then publishes as fast as it may until [`Fault::Overload`] ends.
+    Flood,
     Get,
     /// Starts a consumer, which holds its deliveries.
     Consume,

@@ -13,6 +13,7 @@ mod forgotten_entries;
 mod full_disks;
 mod members;
 mod minorities;
+mod overload;
 mod plain_publishes;
 mod pruning;
 pub(super) mod sick_minority;
@@ -51,6 +52,10 @@ pub(crate) enum Instruction {
 pub(crate) enum Condition {
     /// The queue's publishers have received this many confirms.
     Confirms(usize),
+    /// Half of its confirms came within this time of their publishes.
+    MedianConfirmBelow(Duration),
+    /// Its publishers have received at least this many confirms within this time of the first publish.
+    ConfirmsWithin(usize, Duration),
     /// Its clients have received this many deliveries.
     Deliveries(usize),
     /// This many messages have entered it.
@@ -91,6 +96,8 @@ pub(crate) struct Script {
     machines: usize,
     /// The number of members of the queues' group. They are the first machines.
     group_size: usize,
+    /// Replaces the small size that makes other scripts flush at once.
+    journal_file_bytes: Option<u64>,
     pub(crate) instructions: Vec<Instruction>,
 }
 
@@ -101,6 +108,7 @@ impl Script {
             queue,
             machines: 3,
             group_size: 3,
+            journal_file_bytes: None,
             instructions: instructions.to_vec(),
         }
     }
@@ -117,6 +125,13 @@ impl Script {
     fn with_group_size(self, group_size: usize) -> Self {
         Self { group_size, ..self }
     }
+
+    fn with_journal_file_bytes(self, bytes: u64) -> Self {
+        Self {
+            journal_file_bytes: Some(bytes),
+            ..self
+        }
+    }
 }
 
 /// Returns all scripts.
@@ -131,6 +146,7 @@ pub(crate) fn all() -> Vec<Script> {
         full_disks::all(),
         members::all(),
         minorities::all(),
+        overload::all(),
         plain_publishes::all(),
         pruning::all(),
     ]
@@ -159,7 +175,8 @@ impl ScriptRun {
             }
         }
         let (preemption, delay_max) = JITTERS[self.schedule as usize % JITTERS.len()];
-        Plan {
+        let journal_file_bytes = self.script.journal_file_bytes;
+        let mut plan = Plan {
             machines: self.script.machines,
             group_size: self.script.group_size,
             jitter: Jitter {
@@ -167,7 +184,11 @@ impl ScriptRun {
                 delay_max: Duration::from_micros(delay_max),
             },
             ..Plan::with_course(Course::Script(self), &queues)
+        };
+        for own in &mut plan.node_settings {
+            own.journal_file_bytes = journal_file_bytes.unwrap_or(own.journal_file_bytes);
         }
+        plan
     }
 }
 
