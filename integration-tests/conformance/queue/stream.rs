@@ -205,7 +205,7 @@ fn retention_empties_an_idle_stream_and_reports_the_consumer_that_it_overtakes()
             slow.ack(&first[0]);
             expect_from(&slow, 3, &["d"]);
             expect_soon("the incident", &json!("consumer-overtaken"), || {
-                vhost.get("incidents", "s")[0]["kind"].clone()
+                vhost.get("incidents", "s?all_nodes=true")[0]["kind"].clone()
             });
         });
     });
