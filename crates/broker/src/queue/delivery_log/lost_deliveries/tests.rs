@@ -108,6 +108,18 @@ fn the_first_deliveries_are_recorded_ahead_unless_the_queue_is_paused() {
 }
 
 #[test]
+fn a_stopping_node_records_nothing_ahead_of_a_delivery_that_it_will_not_make() {
+    let dir = tempfile::tempdir().unwrap();
+    let context = context(dir.path());
+    let queue = queue(&context, limited(), 3);
+    queue.prepare_deliveries(&context, 1, &mut Deferred::default());
+    context.is_stopping.store(true, Ordering::Release);
+    queue.withdraw_intents(&context);
+    queue.prepare_deliveries(&context, 1, &mut Deferred::default());
+    assert_eq!(recorded(&queue), [0; 0]);
+}
+
+#[test]
 fn a_leader_that_steps_down_and_its_successor_withdraw_the_records_that_no_channel_holds() {
     let dir = tempfile::tempdir().unwrap();
     let context = context(dir.path());
