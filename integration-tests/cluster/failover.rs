@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use integration_tests::{ConsumerSpec, ExchangeSpec, Publication, QueueSpec, expect_soon};
+use serde_json::json;
 
 use crate::local_cluster::TestCluster;
 
@@ -78,6 +79,33 @@ fn a_paused_leader_causes_no_nack_loss_duplicate_or_reordering() {
         });
         cluster.node(LEADER).resume();
     });
+}
+
+#[test]
+fn a_confirm_that_is_lost_with_its_leader_does_not_depend_on_the_limit_of_another_queue() {
+    let (mut cluster, proxies) = TestCluster::behind_proxies_with(&["quorum.groups=1"]);
+    let (publisher, observer) = (cluster.channel(1), cluster.channel(2));
+    publisher.declare(&QueueSpec::quorum("jobs"));
+    publisher.declare(&QueueSpec::quorum("other"));
+    let limit = json!({"max-length": 10, "overflow": "reject-publish"});
+    cluster.http(1).add_policy("other", &limit);
+    cluster.expect_voters(["jobs".to_owned()].into_iter());
+    cluster.move_leader("jobs", LEADER, LEADER);
+    expect_soon("the leader", &LEADER, || cluster.leader("jobs", 1));
+    publisher.confirm_select();
+
+    proxies[0].set_delay_ms(60_000);
+    publisher.publish(&Publication::to_queue("jobs", "first"));
+    observer.expect_ready("jobs", 1);
+    // Node 2 learns from these that the first message is committed.
+    for text in ["second", "third"] {
+        assert!(observer.publish_confirmed(&Publication::to_queue("jobs", text)));
+    }
+    cluster.kill(LEADER);
+    proxies[0].set_delay_ms(0);
+    proxies[0].reset();
+    assert_eq!(publisher.outcomes(), [(1, true)]);
+    assert_eq!(observer.take_all("jobs"), ["first", "second", "third"]);
 }
 
 #[test]

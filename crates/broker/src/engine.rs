@@ -63,9 +63,11 @@ mod unpin;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
 use broker_core::flow::FlowPolicy;
-use broker_core::metadata::{ClusterDefaults, GroupId, Metadata, NodeId};
+use broker_core::metadata::{ClusterDefaults, GroupId, Metadata, NodeId, QueueId};
+use dashmap::DashMap;
 use storage::Storage;
 
 use self::apply_pool::ApplyPool;
@@ -132,8 +134,8 @@ pub(crate) struct Engine {
     pub(crate) unleased: Unleased,
     pub(crate) dead_letter_files: dead_letter_files::DeadLetterFiles,
     given_up: give_up::GivenUpPublishes,
-    /// When a limit at which a replicated queue refuses messages was last changed.
-    pub(crate) rejecting_limit_changed_at: parking_lot::Mutex<Option<std::time::Instant>>,
+    /// For each replicated queue, when a limit at which it refuses messages was last changed.
+    pub(crate) rejecting_limit_changed_at: DashMap<QueueId, Instant>,
     pub(crate) journal_index: JournalIndex,
     pub(crate) direct_replies: DirectReplies,
     pub(crate) recent_histories: RecentHistories,

@@ -165,12 +165,16 @@ impl Engine {
         if let Some(peers) = self.context.peers() {
             peers.limits_changed(queue);
         }
+        // The entry stays locked, so that whoever sees the new limits also finds the time of the change.
+        let changed_at = self.rejecting_limit_changed_at.entry(queue.id);
         let limits = queue.rejecting_limits();
         // Followers need the rules too: they use them to compute the expiry of messages, and may
         // become the leader.
         queue.set_rules(settings);
-        if queue.rejecting_limits() != limits {
-            *self.rejecting_limit_changed_at.lock() = Some(std::time::Instant::now());
+        if queue.rejecting_limits() == limits {
+            drop(changed_at);
+        } else {
+            changed_at.insert(std::time::Instant::now());
         }
         queue.limit_first_deliveries(&self.context);
         self.with_queue(queue, |deferred| {

@@ -161,6 +161,7 @@ impl Engine {
         };
         self.context.observe(id, || QueueEvent::Deleted);
         self.context.changes.invalidate();
+        self.rejecting_limit_changed_at.remove(&id);
         if !queue.is_delay_store() {
             let (_, traffic) = queue.local_stats();
             self.context

@@ -106,9 +106,10 @@ impl LostResults {
         if !has_lease && !lease.is_cut_off() && !outcomes.local.is_stopping() {
             return None;
         }
-        let changed_at = *outcomes.local.engine.rejecting_limit_changed_at.lock();
-        let knows_limits =
-            has_lease && changed_at.is_none_or(|at| at + LIMIT_LAG_MAX < batch.proposed_at);
+        let knows_limits = |queue: QueueId| {
+            let changed_at = outcomes.local.engine.rejecting_limit_changed_at.get(&queue);
+            has_lease && changed_at.is_none_or(|at| *at + LIMIT_LAG_MAX < batch.proposed_at)
+        };
         let id = request_id(&batch.payload);
         let latest = self
             .within_limits
@@ -122,10 +123,10 @@ impl LostResults {
             for target in targets.iter().map(QueueId) {
                 match outcomes.local.context().queue(target) {
                     None => answer.push(position | QUEUE_DELETED),
+                    // The limits are read first, because they may be changing.
                     Some(queue)
-                        if knows_limits
-                            && (queue.rejecting_limits().is_none() || within.contains(&target)) => {
-                    }
+                        if (queue.rejecting_limits().is_none() || within.contains(&target))
+                            && knows_limits(target) => {}
                     Some(_) if batch.committed_by.elapsed() < APPLY_WAIT_MAX => return None,
                     // Its limit may have refused it, which is no loss.
                     Some(_) => answer.push(position),
