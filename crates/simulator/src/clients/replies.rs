@@ -20,6 +20,8 @@ pub(super) async fn announce_address(
     channel
         .declare_queue(topology::declaration(&name, Queue::Exclusive))
         .await?;
+    // Without a confirm, a request that is given up would become a dead letter that no check knows.
+    channel.confirm_select()?;
     channel.publish(Publish {
         exchange: "",
         routing_key: name.as_bytes(),
