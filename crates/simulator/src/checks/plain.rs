@@ -203,6 +203,8 @@ impl Publish<'_> {
                 require(
                     !self.is_classic(queue)
                         || timeline.has_fault_besides_alarms(since..since)
+                        // A home whose own write has failed has no other node to wait for.
+                        || timeline.ends_as_home(given_up.node, queue, at..at + NOTICE_TIME)
                         || timeline.may_start_with_wrong_time(time),
                     "its queue's node had not been away that long",
                 )

@@ -129,6 +129,15 @@ fn messages_wait_for_an_absent_home_in_order_and_their_publisher_stays() {
 }
 
 #[test]
+fn a_home_gives_up_its_own_messages_only_if_it_fails() {
+    let queue = Queue::PlainClassic;
+    let home = History::of(queue).then(Event::Placed(queue, Place::Node(1)));
+    let given_up = home.fault(1).plain(1).given_up(1, QueueUnreachable);
+    given_up.clone().violates(&[Check::GivenUp]);
+    given_up.then(Event::Ended(1)).violates(&[]);
+}
+
+#[test]
 fn a_job_is_removed_only_with_its_result() {
     let removed = |history: History| {
         history

@@ -66,6 +66,18 @@ impl Timeline {
         leaders
     }
 
+    /// Returns whether this node is the queue's home, and its process ends in this time.
+    pub(in crate::checks) fn ends_as_home(
+        &self,
+        node: u64,
+        queue: Queue,
+        time: Range<Duration>,
+    ) -> bool {
+        let mut exits = self.exits.iter();
+        self.leaders_of(queue, &time) == [node]
+            && exits.any(|(at, own)| *own == node && time.contains(at))
+    }
+
     /// Returns whether the process of a classic queue's home has ended in this time.
     pub(in crate::checks) fn has_lost_home(&self, queue: Queue, time: Range<Duration>) -> bool {
         let homes = self.leaders_of(queue, &time);
