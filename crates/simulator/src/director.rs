@@ -36,6 +36,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(400);
 /// A link retries a queue after up to five seconds. What it holds of a stream is in no queue then.
 const LINK_RETRY_TIME: Duration = Duration::from_secs(6);
 const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(5);
+/// What a member must gain in each timeout, unless it halves its lag. Journal files of 16 KiB limit it to about twice that.
+const CATCH_UP_MESSAGES_MIN: usize = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// A state that was not reached, with the rule that demands it.
@@ -190,9 +192,8 @@ fn wait_for_members(
     cluster: &mut Cluster,
     condition: impl Fn(&Cluster) -> Result<(), Unmet>,
 ) -> Result<(), Unmet> {
-    let halves =
-        |before, now| matches!((before, now), (Some(before), Some(now @ 1..)) if 2 * now < before);
-    wait_while_progressing(TIMEOUT, cluster, condition, lagging_messages, halves)
+    let shrinks = |before, now| matches!((before, now), (Some(before), Some(now @ 1..)) if now + CATCH_UP_MESSAGES_MIN <= before || 2 * now < before);
+    wait_while_progressing(TIMEOUT, cluster, condition, lagging_messages, shrinks)
 }
 
 /// A backup that runs at the timeout may finish while it keeps arriving, because distant links are slow.
