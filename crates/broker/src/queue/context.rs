@@ -218,6 +218,13 @@ impl QueueContext {
         matches!(driver, QueueDriver::Replicated(group) if self.leaders.is_fenced(group))
     }
 
+    /// Returns whether queues with this driver may log intents and records for deliveries to come.
+    /// A leader that is fenced or stopping withdraws those, and a later one would flag or count a
+    /// message that was never delivered.
+    pub(crate) fn may_log_ahead(&self, driver: QueueDriver) -> bool {
+        !self.is_fenced(driver) && !self.is_stopping.load(Ordering::Acquire)
+    }
+
     pub(crate) fn has_queue(&self, id: QueueId) -> bool {
         self.queues.contains(id)
     }

@@ -27,7 +27,6 @@
 //! leader is still forwarding.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
 
 use broker_core::queue::{EntryId, EntryState};
 use broker_core::{Millis, Timestamp};
@@ -223,8 +222,7 @@ impl Queue {
         state: &mut QueueState,
         count: u64,
     ) {
-        // A stopping node has withdrawn its unused records, and would leave this one to be counted.
-        if !state.machine.has_delivery_limit() || context.is_stopping.load(Ordering::Acquire) {
+        if !state.machine.has_delivery_limit() || !context.may_log_ahead(self.driver) {
             return;
         }
         let (mut ids, mut bytes) = (Vec::new(), 0);

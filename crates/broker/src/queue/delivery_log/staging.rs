@@ -132,7 +132,7 @@ impl Queue {
     ) {
         // Read before the fence is checked. If the term changes in between, the intent is void.
         let position = self.log_position(context);
-        if !context.is_fenced(self.driver) && !context.is_stopping.load(Ordering::Acquire) {
+        if context.may_log_ahead(self.driver) {
             self.log_intent(context, now, state, reach, position);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use broker_core::flow::FlowPolicy;
 use broker_core::metadata::GroupId;
