@@ -192,8 +192,21 @@ fn wait_for_members(
     cluster: &mut Cluster,
     condition: impl Fn(&Cluster) -> Result<(), Unmet>,
 ) -> Result<(), Unmet> {
-    let shrinks = |before, now| matches!((before, now), (Some(before), Some(now @ 1..)) if now + CATCH_UP_MESSAGES_MIN <= before || 2 * now < before);
-    wait_while_progressing(TIMEOUT, cluster, condition, lagging_messages, shrinks)
+    wait_while_progressing(
+        TIMEOUT,
+        cluster,
+        condition,
+        lagging_messages,
+        is_catching_up,
+    )
+}
+
+/// Returns whether a lag that remains has halved, or shrunk at the least steady rate.
+fn is_catching_up(lag_before: Option<usize>, lag_now: Option<usize>) -> bool {
+    let (Some(before), Some(now @ 1..)) = (lag_before, lag_now) else {
+        return false;
+    };
+    2 * now < before || now + CATCH_UP_MESSAGES_MIN <= before
 }
 
 /// A backup that runs at the timeout may finish while it keeps arriving, because distant links are slow.
