@@ -200,11 +200,13 @@ impl Publish<'_> {
                 )?;
                 // The last sign of life precedes the fault.
                 let since = (at + NOTICE_TIME).saturating_sub(NODE_TIMEOUT);
+                // A home whose own write has failed has no other node to wait for.
+                let is_failed_home = !timeline.is_deposed(given_up.node, queue, at)
+                    && timeline.has_fatal_error(given_up.node, time.start..at + NOTICE_TIME);
                 require(
                     !self.is_classic(queue)
                         || timeline.has_fault_besides_alarms(since..since)
-                        // A home whose own write has failed has no other node to wait for.
-                        || timeline.ends_as_home(given_up.node, queue, at..at + NOTICE_TIME)
+                        || is_failed_home
                         || timeline.may_start_with_wrong_time(time),
                     "its queue's node had not been away that long",
                 )

@@ -98,6 +98,7 @@ impl Process {
             }
         };
         if let Err(why) = ended {
+            history::record(Event::FatalError(self.number));
             let text = format!("node {} failed: {why}", self.number);
             // A start needs free space, and a stop does not wait for it.
             let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());

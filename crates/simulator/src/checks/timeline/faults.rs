@@ -66,18 +66,6 @@ impl Timeline {
         leaders
     }
 
-    /// Returns whether this node is the queue's home, and its process ends in this time.
-    pub(in crate::checks) fn ends_as_home(
-        &self,
-        node: u64,
-        queue: Queue,
-        time: Range<Duration>,
-    ) -> bool {
-        let mut exits = self.exits.iter();
-        self.leaders_of(queue, &time) == [node]
-            && exits.any(|(at, own)| *own == node && time.contains(at))
-    }
-
     /// Returns whether the process of a classic queue's home has ended in this time.
     pub(in crate::checks) fn has_lost_home(&self, queue: Queue, time: Range<Duration>) -> bool {
         let homes = self.leaders_of(queue, &time);
@@ -132,6 +120,12 @@ impl Timeline {
     pub(in crate::checks) fn has_lost_files(&self, node: u64, time: Range<Duration>) -> bool {
         let mut losses = self.file_losses.iter();
         losses.any(|(at, own)| *own == node && time.contains(at))
+    }
+
+    /// Returns whether the node has had a fatal error in this time.
+    pub(in crate::checks) fn has_fatal_error(&self, node: u64, time: Range<Duration>) -> bool {
+        let mut errors = self.fatal_errors.iter();
+        errors.any(|(at, own)| *own == node && time.contains(at))
     }
 
     /// Returns whether the node has begun an orderly stop in this time.
