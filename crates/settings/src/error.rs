@@ -16,25 +16,25 @@ pub struct SettingsError {
 impl SettingsError {
     /// Returns the error for a file that cannot be read. `why` is the operating system's message.
     pub fn unreadable(path: &Path, why: String) -> Self {
-        Self {
-            errors: vec![Diagnostic {
-                origin: ConfigOrigin::File {
-                    path: path.to_owned(),
-                    position: None,
-                },
-                key: None,
-                problem: Problem::Unreadable { why },
-            }],
-        }
+        Self::in_file(path, None, Problem::Unreadable { why })
+    }
+
+    /// Returns the error for a file that is not at fault itself. `why` names the next step.
+    pub fn not_loaded(path: &Path, why: String) -> Self {
+        Self::in_file(path, None, Problem::NotLoaded { why })
     }
 
     /// Returns a single error at a position in a file.
     pub fn at(path: &Path, position: TextPosition, problem: Problem) -> Self {
+        Self::in_file(path, Some(position), problem)
+    }
+
+    fn in_file(path: &Path, position: Option<TextPosition>, problem: Problem) -> Self {
         Self {
             errors: vec![Diagnostic {
                 origin: ConfigOrigin::File {
                     path: path.to_owned(),
-                    position: Some(position),
+                    position,
                 },
                 key: None,
                 problem,
@@ -100,6 +100,11 @@ pub enum Problem {
     /// The file or directory could not be read.
     Unreadable {
         /// The operating system's message.
+        why: String,
+    },
+    /// The node could not load the file, for example for lack of memory.
+    NotLoaded {
+        /// What happened, and what to do.
         why: String,
     },
     /// The file, or one of its lines, is not in the expected format.
@@ -215,6 +220,7 @@ impl Problem {
                     "cannot be read: {why}; check the path and its permissions"
                 )
             }
+            Self::NotLoaded { why } => write!(f, "was not loaded: {why}"),
             Self::Malformed { why } => f.write_str(why),
             Self::TooLarge { max_bytes } => {
                 write!(

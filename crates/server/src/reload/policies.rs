@@ -176,7 +176,7 @@ impl Reloader<'_> {
         let broker = self.components.broker.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let _memory = policy_memory::reserve_reading(&broker, &path)
-                .map_err(|why| SettingsError::unreadable(&path, why))?;
+                .map_err(|why| SettingsError::not_loaded(&path, why))?;
             let mut files = links::load_policies(&path)?;
             let fingerprint = fingerprint_of(&files.password_files());
             let passwords = files.read_passwords();
@@ -210,7 +210,7 @@ impl Reloader<'_> {
         let broker = &self.components.broker;
         if broker.metadata().is_newly_upgraded() && files.files.iter().any(is_yml) {
             let recorded = consent::record_version(broker, true).await;
-            recorded.map_err(|why| SettingsError::unreadable(Path::new("policies.path"), why))?;
+            recorded.map_err(|why| SettingsError::not_loaded(Path::new("policies.path"), why))?;
         }
         self.apply_policies(files).await;
         Ok(())

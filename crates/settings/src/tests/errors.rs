@@ -368,6 +368,15 @@ fn a_variable_that_is_not_utf8_is_refused() {
 }
 
 #[test]
+fn a_file_that_was_not_loaded_gets_no_advice_on_its_path() {
+    let why = "memory is short; raise the limit".to_owned();
+    assert_eq!(
+        crate::SettingsError::not_loaded("policies.yaml".as_ref(), why).to_string(),
+        "policies.yaml: was not loaded: memory is short; raise the limit"
+    );
+}
+
+#[test]
 fn a_missing_file_is_reported_with_its_path() {
     let sources = Sources {
         file: Some("/nowhere/broker.yaml".into()),
