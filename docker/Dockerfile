@@ -21,6 +21,13 @@ RUN sh /src/docker/stub-sources /src
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src
+# Folding identical functions and packing the relocations keeps the x86-64 image below 60 MB. That needs
+# LLD and glibc 2.36, so the options are used only if a program that is linked with them runs.
+RUN options=-Clink-arg=-Wl,--icf=all,-z,pack-relative-relocs \
+ && if echo 'fn main() {}' | rustc "$options" -o /linked - 2>/dev/null && /linked; then \
+      mkdir -p /.cargo \
+      && printf '[target."cfg(unix)"]\nrustflags = ["%s"]\n' "$options" >>/.cargo/config.toml; \
+    fi
 COPY --from=manifests /src /src
 RUN cargo build --release --locked --package sluicemq --package sluicectl
 COPY . .
