@@ -98,6 +98,15 @@ async def app_rate(program: Path, data: Path, arguments: object) -> float:
         return float(report["consume_rate"])
 
 
+async def least_memory_mib(node: Node) -> float:
+    """Return the least memory in two seconds, in which a node returns what its start has freed."""
+    samples = []
+    for _ in range(20):
+        samples.append(node.memory_mib("RssAnon"))
+        await asyncio.sleep(0.1)
+    return min(samples)
+
+
 async def fill(program: Path, data: Path, feature: str, count: int) -> tuple[float, float]:
     """Return the broker's CPU seconds for filling a queue, and the bytes that it then takes."""
     arguments = {"groups": GROUPS, "keys": KEYS}.get(feature, {})
@@ -111,7 +120,7 @@ async def fill(program: Path, data: Path, feature: str, count: int) -> tuple[flo
         queue = json.loads(await node.get("management", "/api/queues/%2F/sluicemq-perf"))
         if queue["messages"] != count:
             raise BenchmarkError(f"the queue has {queue['messages']} of {count} messages")
-        return seconds, (node.memory_mib("RssAnon") - empty_mib) * 2**20
+        return seconds, (await least_memory_mib(node) - empty_mib) * 2**20
 
 
 async def benchmark(options: argparse.Namespace, directory: Path) -> None:
