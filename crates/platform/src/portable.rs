@@ -39,8 +39,16 @@ pub fn prefetch(_file: &File, _offset: u64, _bytes: u64) {}
 #[cfg(any(feature = "portable", not(target_os = "linux")))]
 pub(crate) const ELAPSED_CLOCK: libc::clockid_t = libc::CLOCK_MONOTONIC;
 
-/// Does nothing; these systems have no call for it.
+/// Does nothing. macOS has no `posix_fadvise`.
+#[cfg(not(any(target_os = "linux", target_os = "freebsd")))]
 pub fn drop_cache(_file: &File) {}
+
+/// Drops the clean pages of a file. On Linux, they may be those of a failed write.
+#[cfg(any(target_os = "linux", target_os = "freebsd"))]
+pub fn drop_cache(file: &File) {
+    // It fails only for a file that has no such pages, such as a pipe.
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+}
 
 /// Would allocate disk space without writing it.
 ///
