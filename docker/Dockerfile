@@ -9,7 +9,7 @@
 #             image of your own to use prebuilt programs and skip the `build` stage.
 # SLUICEMQ_COMMIT
 #             The commit that the programs report. The context has no .git to take it from.
-ARG RUST_IMAGE=rust:1.95-slim-bookworm
+ARG RUST_IMAGE=rust:1.100-slim-bookworm
 ARG BASE_IMAGE=busybox:1.37-glibc
 ARG BINARIES=build
 

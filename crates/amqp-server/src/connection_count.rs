@@ -20,7 +20,7 @@ impl ConnectionCount {
         let one_more = |open| (open < limit).then_some(open + 1);
         let counted = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, one_more);
         counted.ok().map(|_| ConnectionPermit(self.clone()))
     }
 }

@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn amqplain_is_a_table_without_its_length() {
-        for letter in [b'S', b'x'] {
+        for letter in *b"Sx" {
             let response = [
                 entry("LOGIN", letter, b"guest"),
                 entry("PASSWORD", letter, b"s\0t"),

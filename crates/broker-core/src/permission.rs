@@ -7,7 +7,7 @@
 mod granted;
 
 use amqp::Table;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::arguments::DEAD_LETTER_EXCHANGE;
 use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeKind};
@@ -98,12 +98,12 @@ pub struct RequiredPermission<'a> {
 
 impl RequiredPermission<'_> {
     /// Returns the permissions of which the operation needs one in place of this.
-    fn alternatives(self, operation: &Operation<'_>) -> smallvec::IntoIter<[Self; 3]> {
+    fn alternatives(self, operation: &Operation<'_>) -> smallvec::IntoIter<Self, 3> {
         let all = [Permission::Configure, Permission::Write, Permission::Read];
-        let alternatives: SmallVec<[Self; 3]> = if operation.is_passive() {
+        let alternatives: SmallVec<Self, 3> = if operation.is_passive() {
             all.map(|permission| Self { permission, ..self }).into()
         } else {
-            smallvec![self]
+            SmallVec::from([self])
         };
         alternatives.into_iter()
     }
@@ -126,7 +126,7 @@ impl<'a> Operation<'a> {
     /// A passive declaration lists the configure permission, but `check_access` accepts any
     /// permission for it.
     // rabbitmq docs: access control, table of operations
-    pub fn required_permissions(&self) -> SmallVec<[RequiredPermission<'a>; 3]> {
+    pub fn required_permissions(&self) -> SmallVec<RequiredPermission<'a>, 3> {
         use Permission::{Configure, Read, Write};
         use ResourceKind::{Exchange, Queue};
         match *self {
@@ -137,7 +137,7 @@ impl<'a> Operation<'a> {
                 let alternate = arguments
                     .get(ALTERNATE_EXCHANGE)
                     .and_then(amqp::Value::as_str);
-                let mut needs = smallvec![required(Configure, Exchange, exchange)];
+                let mut needs = SmallVec::from([required(Configure, Exchange, exchange)]);
                 if let Some(alternate) = alternate {
                     needs.push(required(Read, Exchange, exchange));
                     needs.push(required(Write, Exchange, alternate));
@@ -148,7 +148,7 @@ impl<'a> Operation<'a> {
                 let dead_letters = arguments
                     .get(DEAD_LETTER_EXCHANGE)
                     .and_then(amqp::Value::as_str);
-                let mut needs = smallvec![required(Configure, Queue, queue)];
+                let mut needs = SmallVec::from([required(Configure, Queue, queue)]);
                 if let Some(exchange) = dead_letters {
                     needs.push(required(Read, Queue, queue));
                     needs.push(required(Write, Exchange, exchange));
@@ -157,28 +157,32 @@ impl<'a> Operation<'a> {
             }
             Operation::ExchangeDelete { exchange }
             | Operation::ExchangeDeclarePassive { exchange } => {
-                smallvec![required(Configure, Exchange, exchange)]
+                SmallVec::from([required(Configure, Exchange, exchange)])
             }
             Operation::QueueDelete { queue }
             | Operation::QueuePause { queue }
             | Operation::QueueDeclarePassive { queue } => {
-                smallvec![required(Configure, Queue, queue)]
+                SmallVec::from([required(Configure, Queue, queue)])
             }
             Operation::Bind {
                 source,
                 destination,
-            } => smallvec![
+            } => SmallVec::from([
                 required(Write, destination.kind(), destination.name()),
                 required(Read, Exchange, source),
-            ],
-            Operation::ExchangeRead { exchange } => smallvec![required(Read, Exchange, exchange)],
-            Operation::QueueRead { queue } => smallvec![required(Read, Queue, queue)],
+            ]),
+            Operation::ExchangeRead { exchange } => {
+                SmallVec::from([required(Read, Exchange, exchange)])
+            }
+            Operation::QueueRead { queue } => SmallVec::from([required(Read, Queue, queue)]),
             Operation::Single {
                 permission,
                 kind,
                 name,
-            } => smallvec![required(permission, kind, name)],
-            Operation::Publish { exchange } => smallvec![required(Write, Exchange, exchange)],
+            } => SmallVec::from([required(permission, kind, name)]),
+            Operation::Publish { exchange } => {
+                SmallVec::from([required(Write, Exchange, exchange)])
+            }
         }
     }
 
@@ -245,7 +249,7 @@ impl Metadata {
         &self,
         vhost: &VhostName,
         operation: &Operation<'a>,
-    ) -> SmallVec<[RequiredPermission<'a>; 3]> {
+    ) -> SmallVec<RequiredPermission<'a>, 3> {
         let mut needs = operation.required_permissions();
         // rabbitmq: permissions for the dead-letter or alternate exchange are checked only when the
         // queue or exchange is created.

@@ -27,7 +27,7 @@ impl RateLimiter {
         if wait_us > wait_us_max {
             return None;
         }
-        self.next_us = begin_us + SECOND_US / per_second.get();
+        self.next_us = begin_us + SECOND_US / per_second;
         Some(wait_us)
     }
 

@@ -46,22 +46,22 @@ const QUEUES_SCANNED_MAX: usize = 16;
 #[derive(Clone, Debug, Default)]
 pub struct RouteResult {
     /// The destination queues, without duplicates.
-    pub queues: SmallVec<[QueueId; 4]>,
+    pub queues: SmallVec<QueueId, 4>,
     /// The direct reply-to addresses, without duplicates. The router does not check that they have
     /// a consumer.
     pub replies: Vec<QueueName>,
     /// The recent-history exchanges that must store the message.
-    pub histories: SmallVec<[ExchangeName; 1]>,
+    pub histories: SmallVec<ExchangeName, 1>,
     /// The delayed exchanges that hold the message, each with the delay in milliseconds. After the
     /// delay the message is routed again from that exchange, with its delay header negated.
-    pub delays: SmallVec<[(ExchangeName, u64); 1]>,
+    pub delays: SmallVec<(ExchangeName, u64), 1>,
     /// Whether all messages with the same exchange and keys have this result, until
     /// `Vhost::routing_version` changes.
     pub cacheable: bool,
     /// `queues` as a set. It is filled only when there are many.
     seen: FxHashSet<QueueId>,
     /// The exchanges that have been visited or are waiting to be, in order.
-    visited: SmallVec<[ExchangeSlot; 4]>,
+    visited: SmallVec<ExchangeSlot, 4>,
 }
 
 impl RouteResult {

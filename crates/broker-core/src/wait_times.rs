@@ -57,7 +57,7 @@ impl AddAssign for WaitTimes {
 #[derive(Debug, Default)]
 pub struct ArrivalTimes {
     /// Ids and times both increase.
-    notes: SmallVec<[(u64, Timestamp); 2]>,
+    notes: SmallVec<(u64, Timestamp), 2>,
 }
 
 impl ArrivalTimes {

@@ -19,6 +19,7 @@ mod commit;
 mod commit_delay;
 mod countdown;
 mod disk;
+mod format_error;
 mod group;
 mod links;
 mod machine;
@@ -29,6 +30,7 @@ mod staging;
 pub use commit::{CommitShards, RunTurn, Tag};
 pub use commit_delay::CommitDelay;
 pub use disk::JournalDisk;
+pub use format_error::FormatError;
 pub use group::{
     AppliedObserver, Batch, GroupStatus, IN_FLIGHT_EAGER, MemberChange, MemberError, NodeId,
     ProposeError, ReplicaGroup, Role,

@@ -378,7 +378,7 @@ async fn a_late_permit_does_not_depose_the_leader_that_abandoned_its_transfer() 
         if has_caught_up {
             replicate(&group, 0).await;
         }
-        deliver_permit(&nodes, &postcard::to_stdvec(&(term, true)).unwrap());
+        deliver_permit(&nodes, &postcard::to_vec(&(term, true)).unwrap());
         replicate(&group, 0).await;
         assert!(leader.has_quorum_lease());
         assert!(group.iter().all(|member| member.status().term == new_term));
@@ -532,7 +532,7 @@ async fn a_repeated_permit_starts_only_one_election() {
     let nodes = connect_nodes();
     let group = open_group(&nodes, LogStreamId(1)).await;
     let term = group[0].status().term;
-    let body = postcard::to_stdvec(&(term, true)).unwrap();
+    let body = postcard::to_vec(&(term, true)).unwrap();
     deliver_permit(&nodes, &body);
     deliver_permit(&nodes, &body);
     until("the successor leads", || group[1].has_quorum_lease()).await;

@@ -127,7 +127,7 @@ pub(crate) async fn run(
     let target_file = settings.cluster.target_nodes_file.as_deref();
     let cause = tokio::select! {
         cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals) => cause,
-        never = target_nodes::watch(target_file, &broker) => match never {},
+        never = target_nodes::watch(target_file, &broker) => never,
     };
     tracing::info!("stopping");
     systemd::stopping();

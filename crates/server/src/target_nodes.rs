@@ -3,7 +3,6 @@
 //! The file is not reloaded with the others, because a reload can wait for a majority, and this list
 //! explains why there is none.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -15,9 +14,9 @@ use broker_core::target_nodes::{InvalidTarget, TARGET_BYTES_MAX, TargetNodes};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Polls the file, if there is one, until the future is dropped.
-pub(crate) async fn watch(path: Option<&Path>, broker: &Broker) -> Infallible {
+pub(crate) async fn watch(path: Option<&Path>, broker: &Broker) -> ! {
     let Some(path) = path else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await
     };
     let (mut previous, mut stated) = (None, None);
     loop {

@@ -62,7 +62,7 @@ fn headers_in_rare_types_are_spelt_commonly_and_say_the_same() {
 
 #[test]
 fn tables_and_arrays_are_read_down_to_the_bound_and_no_deeper() {
-    for letter in [b'F', b'A'] {
+    for letter in *b"FA" {
         let deepest = nested(TABLE_DEPTH_MAX, letter);
         assert!(Table::decode(&deepest).is_ok());
         assert!(Table::check(&deepest).is_ok());

@@ -59,7 +59,7 @@ pub struct Attempt {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryHistory {
     /// The most recent attempts, oldest first. There are at most `ATTEMPTS_KEPT_MAX`.
-    pub attempts: SmallVec<[Attempt; 2]>,
+    pub attempts: SmallVec<Attempt, 2>,
     /// The consumer of the last attempt. `None` if that was a `basic.get`.
     pub consumer: Option<ConsumerTag>,
     /// The connection of the last attempt, if that attempt made the message a dead letter.

@@ -27,7 +27,7 @@ pub(crate) enum BindingTarget {
 }
 
 /// The result of a routing table lookup.
-pub(crate) type BindingTargets = SmallVec<[BindingTarget; 8]>;
+pub(crate) type BindingTargets = SmallVec<BindingTarget, 8>;
 
 /// The inputs of a routing table lookup.
 #[derive(Clone, Copy)]
@@ -204,7 +204,7 @@ const TARGETS_SCANNED_MAX: usize = 16;
 /// A set of targets that counts the bindings to each.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TargetSet {
-    entries: SmallVec<[(BindingTarget, u32); 1]>,
+    entries: SmallVec<(BindingTarget, u32), 1>,
     positions: Option<Box<FxHashMap<BindingTarget, usize>>>,
 }
 

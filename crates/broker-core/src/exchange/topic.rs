@@ -142,7 +142,7 @@ impl TopicTrie {
     }
 
     pub(crate) fn unbind(&mut self, key: &str, target: BindingTarget) {
-        let mut path: SmallVec<[(NodeIndex, &[u8]); 8]> = SmallVec::new();
+        let mut path: SmallVec<(NodeIndex, &[u8]), 8> = SmallVec::new();
         let mut at = ROOT;
         for word in words(key.as_bytes()) {
             path.push((at, word));
@@ -203,7 +203,7 @@ impl TopicTrie {
     }
 
     /// Frees the trailing nodes of a path that no binding uses any more.
-    fn prune(&mut self, last: NodeIndex, mut path: SmallVec<[(NodeIndex, &[u8]); 8]>) {
+    fn prune(&mut self, last: NodeIndex, mut path: SmallVec<(NodeIndex, &[u8]), 8>) {
         let mut at = last;
         while let Some((parent, word)) = path.pop() {
             let node = self.node(at);
@@ -232,9 +232,9 @@ impl TopicTrie {
 struct TrieWalk<'a> {
     trie: &'a TopicTrie,
     /// The nodes whose path matches exactly the words so far.
-    reached: SmallVec<[NodeIndex; 16]>,
+    reached: SmallVec<NodeIndex, 16>,
     /// The `#` nodes reached so far. They stay active because they match every further word.
-    hashes: SmallVec<[NodeIndex; 8]>,
+    hashes: SmallVec<NodeIndex, 8>,
 }
 
 impl TrieWalk<'_> {

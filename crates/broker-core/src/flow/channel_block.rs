@@ -123,7 +123,7 @@ pub enum HoldEffect<C> {
 }
 
 /// The effects of one call.
-pub type HoldEffects<C> = SmallVec<[HoldEffect<C>; 4]>;
+pub type HoldEffects<C> = SmallVec<HoldEffect<C>, 4>;
 
 #[derive(Clone, Copy, Debug)]
 struct ActiveHold<C> {
@@ -139,7 +139,7 @@ struct ActiveHold<C> {
 #[derive(Debug)]
 pub struct ChannelHold<C> {
     bounds: HoldBounds,
-    holds: SmallVec<[ActiveHold<C>; 2]>,
+    holds: SmallVec<ActiveHold<C>, 2>,
     /// Whether the client stops publishing on `channel.flow(false)`.
     obeys_flow: bool,
     /// When `channel.flow(false)` was sent, if it is still in effect.

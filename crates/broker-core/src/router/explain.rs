@@ -130,7 +130,7 @@ impl Vhost {
         &self,
         exchange: &Exchange,
         request: &RouteRequest<'_>,
-    ) -> SmallVec<[BindingTarget; 8]> {
+    ) -> SmallVec<BindingTarget, 8> {
         let mut targets = SmallVec::new();
         self.targets_of(exchange, request, &mut targets, &mut RouteResult::default());
         targets

@@ -55,7 +55,7 @@ impl<'a> RouteRequest<'a> {
 /// # Errors
 /// `InvalidCarbonCopy` if one of the headers is not an array.
 // rabbitmq docs: sender-selected distribution
-pub fn carbon_copy_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
+pub fn carbon_copy_keys(headers: &Table) -> Result<SmallVec<&[u8], 4>> {
     let mut keys = keys_in(headers, CARBON_COPY)?;
     keys.extend(keys_in(headers, BLIND_CARBON_COPY)?);
     Ok(keys)
@@ -76,11 +76,11 @@ pub fn has_carbon_copies(properties: Properties<'_>) -> bool {
 ///
 /// # Errors
 /// `InvalidCarbonCopy` if the header is not an array.
-pub fn bcc_keys(headers: &Table) -> Result<SmallVec<[&[u8]; 4]>> {
+pub fn bcc_keys(headers: &Table) -> Result<SmallVec<&[u8], 4>> {
     keys_in(headers, BLIND_CARBON_COPY)
 }
 
-fn keys_in<'a>(headers: &'a Table, name: &str) -> Result<SmallVec<[&'a [u8]; 4]>> {
+fn keys_in<'a>(headers: &'a Table, name: &str) -> Result<SmallVec<&'a [u8], 4>> {
     match headers.get(name) {
         None => Ok(SmallVec::new()),
         Some(Value::Array(keys)) => Ok(keys

@@ -272,7 +272,7 @@ impl ChannelState {
         if runs.is_empty() || *ended {
             return;
         }
-        let out: smallvec::SmallVec<[Outgoing<'_>; 4]> = runs
+        let out: smallvec::SmallVec<Outgoing<'_>, 4> = runs
             .iter()
             .map(|run| match run.confirm {
                 Confirm::Ack => Outgoing::Ack {

@@ -69,7 +69,7 @@ impl UnackedQuota {
         let limit = self.limit.load(Ordering::SeqCst);
         let one_more = |count| (count < limit).then_some(count + 1);
         let order = Ordering::SeqCst;
-        self.count.fetch_update(order, order, one_more).is_ok()
+        self.count.try_update(order, order, one_more).is_ok()
     }
 
     pub(crate) fn refusal(&self) -> Refusal {
@@ -136,7 +136,7 @@ impl UnackedQuota {
 }
 
 /// The quotas that apply to a channel: its user's, its vhost's, both or none.
-pub(crate) type Quotas = SmallVec<[Arc<UnackedQuota>; 2]>;
+pub(crate) type Quotas = SmallVec<Arc<UnackedQuota>, 2>;
 
 /// One channel's contribution to its quotas.
 #[derive(Default)]
@@ -297,7 +297,7 @@ impl UnackedQuotas {
     pub(crate) fn assign(
         &self,
         channel: &ChannelState,
-        limits: impl FnOnce() -> SmallVec<[(Tenant, u64); 2]>,
+        limits: impl FnOnce() -> SmallVec<(Tenant, u64), 2>,
     ) {
         // Read the limits under the table's lock, so that a later caller also sees later limits.
         let mut table = self.by_tenant.lock();

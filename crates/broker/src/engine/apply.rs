@@ -351,7 +351,7 @@ impl Engine {
             }
         }
         if !streams.is_empty() {
-            let ids = smallvec::SmallVec::<[QueueId; 4]>::from_iter(streams.ids());
+            let ids = smallvec::SmallVec::<QueueId, 4>::from_iter(streams.ids());
             streams.apply(self, entry.index, &entry.payload, true);
             // A stream may have been deleted since it was looked up. Its seal is then gone, but it has a tombstone.
             if self.context.seals.has_any() || !ids.iter().all(|id| self.context.has_queue(*id)) {

@@ -62,7 +62,7 @@ pub(crate) trait ClusterHooks: Send + Sync {
     fn cancel_attached(&self, queue: QueueId);
 
     /// Returns the consumers of a channel, wherever their queues are led.
-    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<[ConsumerId; 4]>;
+    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<ConsumerId, 4>;
 
     /// Returns the node that grants the queue's capacity to publishers, if it is another node.
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;

@@ -29,13 +29,13 @@ use crate::stats::exchange::ExchangeTraffic;
 #[derive(Default)]
 pub(crate) struct Route {
     /// The transient queues.
-    pub(super) transient: SmallVec<[Arc<Queue>; 2]>,
+    pub(super) transient: SmallVec<Arc<Queue>, 2>,
     /// The ids of the other queues, by group.
-    groups: SmallVec<[(GroupId, SmallVec<[u64; 4]>); 2]>,
+    groups: SmallVec<(GroupId, SmallVec<u64, 4>), 2>,
     /// The queues that `groups` refers to.
-    grouped: SmallVec<[Arc<Queue>; 2]>,
+    grouped: SmallVec<Arc<Queue>, 2>,
     /// The stores of delayed exchanges, each with the delay in milliseconds.
-    delays: SmallVec<[(Arc<Route>, u64); 1]>,
+    delays: SmallVec<(Arc<Route>, u64), 1>,
     /// Direct reply addresses. They produce no outcome, and [`Route::send`] skips them.
     replies: Vec<QueueName>,
     /// The counters of the exchange that the message was published to.
@@ -223,7 +223,7 @@ impl Route {
                 .any(|store| progress.is_accepted_by(store.id))
             {
                 parts.push(Route {
-                    delays: SmallVec::from_buf([(store.clone(), *delay_ms)]),
+                    delays: SmallVec::from([(store.clone(), *delay_ms)]),
                     ..Route::default()
                 });
             }
@@ -276,7 +276,7 @@ impl Route {
     fn add_to_group(&mut self, group: GroupId, queue: u64) {
         match self.groups.iter_mut().find(|(known, _)| *known == group) {
             Some((_, queues)) => queues.push(queue),
-            None => self.groups.push((group, SmallVec::from_slice(&[queue]))),
+            None => self.groups.push((group, SmallVec::from([queue]))),
         }
     }
 
@@ -395,7 +395,7 @@ fn delay_stores(
     engine: &Engine,
     vhost: &VhostName,
     routed: &RouteResult,
-) -> SmallVec<[(Arc<Route>, u64); 1]> {
+) -> SmallVec<(Arc<Route>, u64), 1> {
     let metadata = engine.metadata.read();
     let Ok(vhost) = metadata.vhost(vhost) else {
         return SmallVec::new();

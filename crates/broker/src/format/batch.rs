@@ -646,9 +646,8 @@ impl IdList<'_> {
     pub(crate) const NONE: Self = Self(&[]);
 
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = u64> + '_ {
-        self.0.chunks_exact(8).map(|chunk| {
-            u64::from_le_bytes(chunk.try_into().expect("chunks_exact yields eight octets"))
-        })
+        let (ids, _) = self.0.as_chunks();
+        ids.iter().copied().map(u64::from_le_bytes)
     }
 }
 

@@ -98,7 +98,8 @@ impl StreamBlock {
         let table = fields.get(..count.checked_mul(MESSAGE_OVERHEAD_BYTES)?)?;
         let mut at = u32::try_from(HEADER_BYTES + table.len()).ok()?;
         let mut entries = Vec::with_capacity(count);
-        for mut row in table.chunks_exact(MESSAGE_OVERHEAD_BYTES) {
+        for row in table.as_chunks::<MESSAGE_OVERHEAD_BYTES>().0 {
+            let mut row = row.as_slice();
             let (len, arrived) = (row.get_u32_le(), Timestamp(row.get_u64_le()));
             entries.push(BlockEntry { at, len, arrived });
             at = at.checked_add(len)?;

@@ -28,8 +28,10 @@ pub(crate) struct StreamState {
 
 impl StreamState {
     pub(crate) fn encode(&self) -> Bytes {
-        let encoded = postcard::to_extend(self, vec![VERSION]);
-        Bytes::from(encoded.expect("numbers and a map of strings can always be encoded"))
+        let mut bytes = vec![VERSION];
+        postcard::to_extend(self, &mut bytes)
+            .expect("numbers and a map of strings can always be encoded");
+        bytes.into()
     }
 
     /// Parses a checkpoint. Returns `None` if it is damaged, or is not that of a stream.

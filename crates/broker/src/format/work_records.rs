@@ -65,11 +65,10 @@ pub(crate) fn put(out: &mut Vec<u8>, record: WorkRecord) {
 
 /// Parses records. Returns `None` if the bytes are damaged.
 pub(crate) fn read(bytes: &[u8]) -> Option<Vec<WorkRecord>> {
-    let records = bytes.chunks_exact(RECORD_BYTES);
-    records
-        .remainder()
-        .is_empty()
-        .then(|| records.map(read_one).collect())?
+    let (records, []) = bytes.as_chunks::<RECORD_BYTES>() else {
+        return None;
+    };
+    records.iter().map(|record| read_one(record)).collect()
 }
 
 fn read_one(mut bytes: &[u8]) -> Option<WorkRecord> {

@@ -48,9 +48,9 @@ pub(crate) struct RemovedMessage {
 #[derive(Debug, Default)]
 pub(crate) struct RemovedMessages {
     /// The first and last id of each run of consecutive ids.
-    pub(crate) ranges: SmallVec<[(u64, u64); 1]>,
+    pub(crate) ranges: SmallVec<(u64, u64), 1>,
     /// The removed messages that are not in any segment.
-    pub(crate) residents: SmallVec<[(EntryId, MessageRef, Expiry); 1]>,
+    pub(crate) residents: SmallVec<(EntryId, MessageRef, Expiry), 1>,
     /// The others. Their segments are not deleted before the commit.
     stored: Vec<(EntryId, Location, Expiry)>,
     /// The delivery states of those that had one.

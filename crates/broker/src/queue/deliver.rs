@@ -143,7 +143,7 @@ fn record_no_ack(queue: &Queue, context: &QueueContext, run: &[&Delivery<Message
         return;
     }
     let taken = run.iter().filter(|delivery| delivery.no_ack);
-    let taken: SmallVec<[EntryId; 32]> = taken.map(|delivery| delivery.entry).collect();
+    let taken: SmallVec<EntryId, 32> = taken.map(|delivery| delivery.entry).collect();
     if !taken.is_empty()
         && let Some(peers) = context.peers()
     {
@@ -326,7 +326,7 @@ fn pause_until_drained(
     run: &[&Delivery<MessageRef>],
 ) {
     let each = run.chunk_by(|a, b| a.consumer == b.consumer);
-    let consumers: SmallVec<[ConsumerId; 4]> = each.filter_map(|own| own[0].consumer).collect();
+    let consumers: SmallVec<ConsumerId, 4> = each.filter_map(|own| own[0].consumer).collect();
     let session = &channel.connection;
     for consumer in &consumers {
         machine.pause(*consumer, session.outbox_pause());

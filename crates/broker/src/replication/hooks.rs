@@ -75,7 +75,7 @@ impl ClusterHooks for Replication {
         self.leader_client.attachments().cancel_all(queue);
     }
 
-    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<[ConsumerId; 4]> {
+    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<ConsumerId, 4> {
         self.leader_client.attachments().of_channel(channel)
     }
 

@@ -29,7 +29,7 @@ use crate::replication::queue_calls::queue_ops::{
 impl Service for Replication {
     fn message(&self, from: NodeId, message: Bytes) {
         let mut rest = &message[..];
-        let mut deliveries = SmallVec::<[Delivery<'_>; 8]>::new();
+        let mut deliveries = SmallVec::<Delivery<'_>, 8>::new();
         while let Some((delivery, after)) = Delivery::read(&message, rest) {
             deliveries.push(delivery);
             rest = after;

@@ -549,8 +549,8 @@ pub(super) fn encode(message: &Wire) -> Option<Vec<u8>> {
     // Most messages are small, and need no second allocation then.
     let mut bytes = Vec::with_capacity(64);
     bytes.push(VERSION);
-    match postcard::to_extend(message, bytes) {
-        Ok(bytes) => Some(bytes),
+    match postcard::to_extend(message, &mut bytes) {
+        Ok(()) => Some(bytes),
         Err(error) => {
             tracing::error!(%error, "failed to encode a cluster message for another node");
             None

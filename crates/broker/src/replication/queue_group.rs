@@ -179,7 +179,7 @@ impl ReplicatedGroup {
             payload: entry.payload.clone(),
         };
         self.comparison.removals.observe(entry);
-        let mut touched: SmallVec<[Arc<Queue>; RECENT_QUEUES]> = SmallVec::new();
+        let mut touched: SmallVec<Arc<Queue>, RECENT_QUEUES> = SmallVec::new();
         let kept = restore_batch(engine, &record, &mut |queue| {
             let id = QueueId(queue);
             let mut recent = touched.iter().rev().take(RECENT_QUEUES);

@@ -99,7 +99,7 @@ pub(crate) struct DiskStatus {
 }
 
 /// The pools that one queue reports to: the node's, its vhost's, or both.
-pub(crate) type DiskPools = SmallVec<[Arc<DiskPool>; 2]>;
+pub(crate) type DiskPools = SmallVec<Arc<DiskPool>, 2>;
 
 impl DiskStatus {
     /// Returns the pools that count the persistent messages of this vhost.
@@ -256,12 +256,12 @@ mod tests {
         type Earlier = (Vec<DiskLimit>, BTreeMap<QueueId, DiskLimit>);
         let mut holds = DiskHolds::default();
         holds.add(QueueId(7), DiskLimit::Vhost, true);
-        let bytes = postcard::to_extend(&holds, Vec::new()).unwrap();
+        let bytes = postcard::to_vec(&holds).unwrap();
         assert_eq!(bytes, [0, 1, 7, 2, 1, 7]);
         assert_eq!(postcard::from_bytes::<DiskHolds>(&bytes).unwrap(), holds);
 
         let earlier: Earlier = postcard::from_bytes(&bytes).unwrap();
-        let bytes = postcard::to_extend(&earlier, Vec::new()).unwrap();
+        let bytes = postcard::to_vec(&earlier).unwrap();
         let read: DiskHolds = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(read.of(QueueId(7)), (Some(DiskLimit::Vhost), false));
     }

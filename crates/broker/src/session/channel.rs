@@ -106,7 +106,7 @@ pub struct Channel {
     /// The channel's latest settlements in replicated queues.
     last_settles: LastSettlements,
     /// The unreplicated groups in whose queues the channel has settled a delivery.
-    settled_groups: SmallVec<[GroupId; 2]>,
+    settled_groups: SmallVec<GroupId, 2>,
     /// Whether publishes may carry the `user_id` of any user.
     trusts_user_ids: bool,
     /// The queue that all publishes enter instead of being routed, if there is one.

@@ -129,7 +129,7 @@ impl TotalsTable {
         runs.push(new.clone());
         runs.sort_by_key(|own| own.changed_at);
         let kept = &runs[runs.len().saturating_sub(RUNS_MAX)..];
-        let bytes = postcard::to_stdvec(kept).expect("integers can be encoded");
+        let bytes = postcard::to_vec(kept).expect("integers can be encoded");
         *row = bytes.as_slice().into();
         true
     }

@@ -11,6 +11,7 @@ use super::encoding;
 use super::history::History;
 use super::sessions::CommittedRequests;
 use super::types::{Entry, LeaderId, LogId, Membership, StoredMembership, Vote};
+use crate::format_error::FormatError;
 
 /// The version byte of control records and checkpoints.
 const VERSION: u8 = 5;
@@ -108,23 +109,26 @@ pub(crate) enum ControlError {
     #[error("the record is empty")]
     Empty,
     #[error(transparent)]
-    Format(#[from] postcard::Error),
+    Format(#[from] FormatError),
 }
 
 pub(crate) fn write<T: Serialize>(value: &T) -> Result<Bytes, ControlError> {
-    Ok(postcard::to_extend(value, vec![VERSION])?.into())
+    let mut bytes = Vec::new();
+    write_to(value, &mut bytes)?;
+    Ok(bytes.into())
 }
 
 /// As `write`, at the end of `out`.
 pub(crate) fn write_to<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), ControlError> {
     out.push(VERSION);
-    *out = postcard::to_extend(value, std::mem::take(out))?;
-    Ok(())
+    Ok(postcard::to_extend(value, out).map_err(FormatError::from)?)
 }
 
 pub(crate) fn read<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ControlError> {
     match bytes.split_first() {
-        Some((VERSION_MIN..=VERSION, rest)) => Ok(postcard::from_bytes(rest)?),
+        Some((VERSION_MIN..=VERSION, rest)) => {
+            Ok(postcard::from_bytes(rest).map_err(FormatError::from)?)
+        }
         Some((&version, _)) => Err(ControlError::Version(version)),
         None => Err(ControlError::Empty),
     }

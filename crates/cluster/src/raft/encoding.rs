@@ -20,6 +20,7 @@ use super::types::{
     Append, Command, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
     VoteRequest, VoteResponse, leader_id,
 };
+use crate::format_error::FormatError;
 use crate::links::{Chunks, Frame};
 
 /// A type that is sent or stored in a fixed form.
@@ -32,12 +33,12 @@ pub(super) trait Encoded: Sized {
 
 pub(super) type Form<T> = <T as Encoded>::Form;
 
-pub(super) fn encode<T: Encoded>(value: &T) -> postcard::Result<Vec<u8>> {
-    postcard::to_stdvec(&value.to_form())
+pub(super) fn encode<T: Encoded>(value: &T) -> Result<Vec<u8>, FormatError> {
+    Ok(postcard::to_vec(&value.to_form())?)
 }
 
 /// Appends an encoded request to `frame`, which shares its batches instead of copying them.
-pub(super) fn append_to_frame(request: &Append, frame: Chunks) -> postcard::Result<Chunks> {
+pub(super) fn append_to_frame(request: &Append, frame: Chunks) -> Result<Chunks, FormatError> {
     let batches = request
         .entries
         .iter()
@@ -46,7 +47,8 @@ pub(super) fn append_to_frame(request: &Append, frame: Chunks) -> postcard::Resu
             EntryPayload::Blank | EntryPayload::Membership(_) => None,
         });
     let batches = batches.peekable();
-    postcard::serialize_with_flavor(&request.to_form(), SharingOutput { frame, batches })
+    let output = SharingOutput { frame, batches };
+    Ok(postcard::serialize_with_flavor(&request.to_form(), output)?)
 }
 
 /// An output for postcard that recognises the next batch by its address.
@@ -57,13 +59,15 @@ struct SharingOutput<I: Iterator> {
 
 impl<'a, I: Iterator<Item = &'a Bytes>> Flavor for SharingOutput<I> {
     type Output = Chunks;
+    type PushError = !;
+    type FinalizeError = !;
 
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), !> {
         self.frame.copy(&[byte]);
         Ok(())
     }
 
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), !> {
         match self.batches.next_if(|batch| ptr::eq(&batch[..], bytes)) {
             Some(batch) => self.frame.share(batch),
             None => self.frame.copy(bytes),
@@ -71,18 +75,18 @@ impl<'a, I: Iterator<Item = &'a Bytes>> Flavor for SharingOutput<I> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Chunks> {
+    fn finalize(self) -> Result<Chunks, !> {
         Ok(self.frame)
     }
 }
 
 /// Decodes a value. Bytes after it are ignored.
-pub(super) fn decode<T: Encoded>(bytes: &[u8]) -> postcard::Result<T> {
-    postcard::from_bytes(bytes).map(T::from_form)
+pub(super) fn decode<T: Encoded>(bytes: &[u8]) -> Result<T, FormatError> {
+    Ok(T::from_form(postcard::from_bytes(bytes)?))
 }
 
 /// Like [`decode`], but a large batch stays in the frame's buffer.
-pub(super) fn decode_append(frame: &Frame) -> postcard::Result<Append> {
+pub(super) fn decode_append(frame: &Frame) -> Result<Append, FormatError> {
     let (vote, previous, entries, commit): AppendForm<&[u8]> = postcard::from_bytes(&frame.body)?;
     let entries = entries.into_iter().map(|(log_id, payload)| {
         let payload = match payload {
@@ -341,8 +345,8 @@ pub(super) struct Eligibility {
 
 pub(super) fn read_append_reply(
     body: &[u8],
-) -> postcard::Result<(Result<AppendReply, GroupStopped>, Eligibility)> {
-    postcard::from_bytes(body)
+) -> Result<(Result<AppendReply, GroupStopped>, Eligibility), FormatError> {
+    Ok(postcard::from_bytes(body)?)
 }
 
 /// A pre-vote or its reply, whose fields are in another order than those of a vote.

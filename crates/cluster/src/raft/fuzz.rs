@@ -222,7 +222,7 @@ fn id(term: u64, node: u64, index: u64) -> LogId {
 }
 
 fn step<T: Serialize>(from: u8, kind: LinkFrameKind, body: &T) -> Vec<u8> {
-    let body = postcard::to_stdvec(body).expect("messages can be encoded");
+    let body = postcard::to_vec(body).expect("messages can be encoded");
     [vec![from, kind as u8, body.len() as u8], body].concat()
 }
 

@@ -486,7 +486,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
             Some(leader) if leader != self.replica().node() => {
                 // The leader looks up only this node in the set, which may otherwise be out of date.
                 let (MemberChange::Add(node) | MemberChange::Remove(node)) = change;
-                if let Ok(body) = postcard::to_stdvec(&(&members, node.0)) {
+                if let Ok(body) = postcard::to_vec(&(&members, node.0)) {
                     self.replica()
                         .send(leader, LinkFrameKind::Members, 0, &body);
                 }
@@ -519,7 +519,7 @@ impl<M: SnapshotMachine> ReplicaGroup<M::Context> for RaftGroup<M> {
         }
         match self.replica().leader() {
             Some(leader) if leader != self.replica().node() => {
-                if let Ok(body) = postcard::to_stdvec(&to.0) {
+                if let Ok(body) = postcard::to_vec(&to.0) {
                     // A failed send is treated like a leader that ignores the request.
                     self.replica()
                         .send(leader, LinkFrameKind::TransferRequest, 0, &body);

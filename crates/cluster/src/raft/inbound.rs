@@ -18,6 +18,7 @@ use super::survey::{self, SURVEY_PROBE};
 use super::transfer_state;
 use super::types::{NOBODY, Snapshot, SnapshotContent, Vote, empty_append};
 use super::validation;
+use crate::format_error::FormatError;
 use crate::group::NodeId;
 use crate::links::{Frame, GroupHandler, LinkFrameKind};
 use crate::machine::{Abandoned, SnapshotMachine};
@@ -34,7 +35,7 @@ impl<M: SnapshotMachine> GroupHandler for GroupState<M> {
             LinkFrameKind::Append if !self.replica.links.is_responsive(from) => {}
             LinkFrameKind::Append => match encoding::decode_append(&frame) {
                 Ok(request) => this.on_append(from, &frame, request),
-                Err(error) => log_decode_error(from, &error),
+                Err(error) => log_decode_error(from, error),
             },
             LinkFrameKind::Vote => this.on_vote(from, frame),
             LinkFrameKind::Snapshot => this.on_snapshot(from, frame),
@@ -74,7 +75,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     fn on_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
         let (mut request, permit_term) = match transfer_state::read_vote(&frame.body) {
             Ok(read) => read,
-            Err(error) => return log_decode_error(from, &error),
+            Err(error) => return log_decode_error(from, error),
         };
         if let Err(error) = validation::check_vote_request(&request, self.replica.node()) {
             return validation::log_invalid(self.replica.stream, from, error);
@@ -116,7 +117,7 @@ impl<M: SnapshotMachine> GroupState<M> {
         let key = (from, frame.number);
         let (piece, rest) = match postcard::take_from_bytes(&frame.body) {
             Ok(read) => read,
-            Err(error) => return log_decode_error(from, &error),
+            Err(error) => return log_decode_error(from, error),
         };
         let is_stored = match piece {
             SnapshotPiece::Begin { vote, meta } => {
@@ -301,14 +302,14 @@ impl<M: SnapshotMachine> GroupState<M> {
                     .non_member
                     .record(from, announcement, committed);
             }
-            Err(error) => log_decode_error(from, &error),
+            Err(error) => log_decode_error(from, error),
         }
     }
 
     fn on_pre_vote(self: Arc<Self>, from: NodeId, frame: Frame) {
         let request = match encoding::decode(&frame.body) {
             Ok(PreVote(request)) => request,
-            Err(error) => return log_decode_error(from, &error),
+            Err(error) => return log_decode_error(from, error),
         };
         if let Err(error) = validation::check_vote_request(&request, self.replica.node()) {
             return validation::log_invalid(self.replica.stream, from, error);
@@ -338,14 +339,14 @@ impl<M: SnapshotMachine> GroupState<M> {
     fn on_timeout_now(self: Arc<Self>, from: NodeId, frame: &Frame) {
         match transfer_state::read_timeout_now(&frame.body) {
             Ok(term) => self.obey_timeout_now(from, term),
-            Err(error) => log_decode_error(from, &error),
+            Err(error) => log_decode_error(from, error),
         }
     }
 
     fn on_transfer_request(self: Arc<Self>, from: NodeId, frame: &Frame) {
         match postcard::from_bytes(&frame.body) {
             Ok(to) => self.start_transfer(NodeId(to)),
-            Err(error) => log_decode_error(from, &error),
+            Err(error) => log_decode_error(from, error),
         }
     }
 
@@ -355,11 +356,12 @@ impl<M: SnapshotMachine> GroupState<M> {
                 Ok(node) => self.member_changes.set_member(node, &wanted),
                 Err(_) => self.member_changes.set_members(wanted),
             },
-            Err(error) => log_decode_error(from, &error),
+            Err(error) => log_decode_error(from, error),
         }
     }
 }
 
-fn log_decode_error(from: NodeId, error: &postcard::Error) {
+fn log_decode_error(from: NodeId, error: impl Into<FormatError>) {
+    let error = error.into();
     tracing::error!(node = from.0, %error, "failed to decode a frame from another node");
 }

@@ -29,6 +29,7 @@ use super::types::{
     TypeConfig, Vote, VoteRequest, VoteResponse,
 };
 use super::validation;
+use crate::format_error::FormatError;
 use crate::group::NodeId;
 use crate::links::LinkFrameKind;
 
@@ -107,7 +108,7 @@ impl MemberClient {
     async fn call(
         &self,
         kind: LinkFrameKind,
-        request: postcard::Result<Vec<u8>>,
+        request: Result<Vec<u8>, FormatError>,
         time_max: Duration,
     ) -> Result<Bytes, NotReachable> {
         let body = request.map_err(|error| NotReachable::new(&error))?;
@@ -126,7 +127,7 @@ impl MemberClient {
         number: u64,
         piece: &(impl serde::Serialize + Sync),
     ) -> Result<(), StreamError> {
-        let body = postcard::to_stdvec(piece).map_err(|error| NetworkError::new(&error))?;
+        let body = postcard::to_vec(piece).map_err(|error| NetworkError::new(&error))?;
         while self.replica.links.waiting_bytes(self.to) > LINK_BYTES_MAX
             || !self.replica.links.send(
                 self.to,

@@ -127,7 +127,7 @@ pub(super) fn announce(replica: &Replica) {
         return;
     }
     let committed = replica.applied_in(term).to_form();
-    if let Ok(body) = postcard::to_stdvec(&(Announcement { term, members }, committed)) {
+    if let Ok(body) = postcard::to_vec(&(Announcement { term, members }, committed)) {
         for node in non_members {
             // An unreachable node gets the next announcement.
             replica.send(node, LinkFrameKind::LeaderAnnouncement, 0, &body);

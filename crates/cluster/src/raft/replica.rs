@@ -113,7 +113,7 @@ impl Replica {
     }
 
     pub(super) fn reply<T: Serialize>(&self, to: NodeId, number: u64, reply: &T) {
-        match postcard::to_stdvec(reply) {
+        match postcard::to_vec(reply) {
             Ok(body) => self.send(to, LinkFrameKind::Reply, number, &body),
             Err(error) => tracing::error!(%error, "failed to encode a reply to another node"),
         }

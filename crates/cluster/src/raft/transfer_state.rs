@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::encoding::{self, Encoded};
 use super::types::VoteRequest;
+use crate::format_error::FormatError;
 use crate::group::NodeId;
 use crate::links::Frame;
 
@@ -82,26 +83,26 @@ impl TransferState {
 }
 
 /// Encodes a vote request, followed by the term of its permit if it has one.
-pub(super) fn write_vote(request: &VoteRequest) -> Result<Vec<u8>, postcard::Error> {
-    let body = encoding::encode(request)?;
-    match request.leadership_transfer_from {
-        Some(leader) => postcard::to_extend(&leader.leader_id.term, body),
-        None => Ok(body),
+pub(super) fn write_vote(request: &VoteRequest) -> Result<Vec<u8>, FormatError> {
+    let mut body = encoding::encode(request)?;
+    if let Some(leader) = request.leadership_transfer_from {
+        postcard::to_extend(&leader.leader_id.term, &mut body)?;
     }
+    Ok(body)
 }
 
 /// Encodes `TimeoutNow` with the permit's term.
-pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, postcard::Error> {
-    postcard::to_stdvec(&term)
+pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, FormatError> {
+    Ok(postcard::to_vec(&term)?)
 }
 
 /// Decodes `TimeoutNow`, and returns the permit's term. Release 0.4.0 appends a flag, which is ignored.
-pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, postcard::Error> {
-    postcard::from_bytes(body)
+pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, FormatError> {
+    Ok(postcard::from_bytes(body)?)
 }
 
 /// Decodes a vote request and the term of the candidate's permit, if it has one.
-pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest, Option<u64>), postcard::Error> {
+pub(super) fn read_vote(body: &[u8]) -> Result<(VoteRequest, Option<u64>), FormatError> {
     let (request, rest) = postcard::take_from_bytes(body)?;
     Ok((Encoded::from_form(request), postcard::from_bytes(rest).ok()))
 }

@@ -1,7 +1,6 @@
 //! The route that streams broker events as server-sent events.
 // whatwg html: server-sent events
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -57,7 +56,7 @@ async fn events(
     query: ListQuery,
     State(api): State<Api>,
     Extension(shutdown): Extension<CancellationToken>,
-) -> Result<Sse<impl Stream<Item = Result<Message, Infallible>>>, ApiError> {
+) -> Result<Sse<impl Stream<Item = Result<Message, !>>>, ApiError> {
     let Ok(place) = Arc::clone(api.event_streams()).try_acquire_owned() else {
         let limit = api.options().connections_max.div_ceil(2);
         let why = format!("the limit of {limit} event streams is reached; close one first");

@@ -24,7 +24,7 @@ pub(crate) struct MessageAges {
 struct AgeTimeline {
     /// Pairs of the newest entry number and the time at which it was seen, oldest first. A queue that
     /// nothing enters has one.
-    points: SmallVec<[(u64, u64); 1]>,
+    points: SmallVec<(u64, u64), 1>,
     pass: u64,
 }
 

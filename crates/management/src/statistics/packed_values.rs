@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 /// `N` values, which take no allocation while they are small. Missing ones are zero.
 #[derive(Debug, Default)]
-pub(super) struct PackedValues<const N: usize>(SmallVec<[u8; 24]>);
+pub(super) struct PackedValues<const N: usize>(SmallVec<u8, 24>);
 
 impl<const N: usize> PackedValues<N> {
     pub(super) fn set(&mut self, values: &[u64; N]) {

@@ -43,7 +43,7 @@ impl FooterCache {
         let take = |left: u64| left.checked_sub(RESERVED_AT_ONCE);
         let taken = self
             .budget
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         if taken.is_ok() {
             self.reserved += RESERVED_AT_ONCE;
             self.entries.reserve(RESERVED_AT_ONCE as usize);

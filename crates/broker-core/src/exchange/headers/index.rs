@@ -71,8 +71,8 @@ impl HeadersTable {
     }
 
     /// Returns the sequence numbers of the bindings that may match, in ascending order.
-    fn candidates(&self, headers: &Table) -> SmallVec<[u64; 16]> {
-        let mut keys = SmallVec::<[u64; 16]>::from_slice(&[UNCONDITIONAL]);
+    fn candidates(&self, headers: &Table) -> SmallVec<u64, 16> {
+        let mut keys = SmallVec::<u64, 16>::from([UNCONDITIONAL]);
         for (name, value) in headers.iter() {
             keys.push(key_of(name.as_bytes(), value));
             keys.push(key_of(name.as_bytes(), &Value::Void));
@@ -81,7 +81,7 @@ impl HeadersTable {
         keys.sort_unstable();
         keys.dedup();
         let listed = keys.iter().filter_map(|key| self.by_key.get(key));
-        let mut found: SmallVec<[u64; 16]> = listed.flatten().copied().collect();
+        let mut found: SmallVec<u64, 16> = listed.flatten().copied().collect();
         found.sort_unstable();
         found.dedup();
         found

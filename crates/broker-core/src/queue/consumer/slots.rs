@@ -229,11 +229,11 @@ impl ConsumerSlots {
     }
 
     /// Returns a channel's slots, oldest first.
-    pub(in crate::queue) fn of_channel(&self, channel: ChannelId) -> SmallVec<[u32; 2]> {
+    pub(in crate::queue) fn of_channel(&self, channel: ChannelId) -> SmallVec<u32, 2> {
         let all = self
             .channel_range(channel, false)
             .chain(self.channel_range(channel, true));
-        let mut leases: SmallVec<[u32; 2]> = all.collect();
+        let mut leases: SmallVec<u32, 2> = all.collect();
         leases.sort_by_key(|at| self.get(*at).slot_seq);
         leases
     }

@@ -106,7 +106,7 @@ struct PackedStats {
 
 impl PackedStats {
     fn of(stats: &WireQueueStats) -> Self {
-        let numbers = postcard::to_stdvec(&(stats, resident_numbers(stats.resident)));
+        let numbers = postcard::to_vec(&(stats, resident_numbers(stats.resident)));
         let has_time = stats.at_prefetch != Stopwatch::default();
         Self {
             numbers: numbers.expect("integers can be encoded").as_slice().into(),
@@ -548,8 +548,8 @@ mod tests {
         let mut stats = ready(3);
         stats.resident.messages = 2;
         stats.at_prefetch.set_running(Timestamp(5), true);
-        let released = postcard::to_stdvec(&(stats.counts, stats.traffic)).unwrap();
-        assert_eq!(postcard::to_stdvec(&stats).unwrap(), released);
+        let released = postcard::to_vec(&(stats.counts, stats.traffic)).unwrap();
+        assert_eq!(postcard::to_vec(&stats).unwrap(), released);
     }
 
     #[test]

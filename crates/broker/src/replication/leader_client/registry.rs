@@ -23,7 +23,7 @@ use crate::client::channel_state::ChannelState;
 const FIRST: ConsumerId = ConsumerId(0);
 const LAST: ConsumerId = ConsumerId(u64::MAX);
 
-type Consumers = SmallVec<[ConsumerId; 4]>;
+type Consumers = SmallVec<ConsumerId, 4>;
 
 #[derive(Default)]
 pub(crate) struct Attachments {

@@ -59,7 +59,7 @@ const MANY_SETTLEMENTS: usize = 1_024;
 /// two then share a log entry.
 const BARRIER_EARLY_MAX: Duration = Duration::from_millis(250);
 
-type Entries = SmallVec<[EntryId; 2]>;
+type Entries = SmallVec<EntryId, 2>;
 
 /// The settlements of this node's clients that are not known to be committed.
 #[derive(Default)]
@@ -175,7 +175,7 @@ impl Settlements {
         kept.entry_count += entries.len();
         kept.runs.push_back(BufferedRun {
             queue,
-            entries: Entries::from_slice(entries),
+            entries: Entries::from(entries),
             acquired_counts: acquired_counts.to_vec(),
             how,
             sent_to: None,

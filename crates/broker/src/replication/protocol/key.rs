@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     fn encoded(value: &impl Serialize) -> Vec<u8> {
-        postcard::to_extend(value, Vec::new()).unwrap()
+        postcard::to_vec(value).unwrap()
     }
 
     #[test]

@@ -66,7 +66,7 @@ impl QueueIdentity {
     pub(crate) fn of(record: &QueueRecord) -> Self {
         let names = (record.vhost.as_str(), record.name.as_str());
         let fields = (names, record.kind, record.group, record.home.0);
-        let bytes = postcard::to_stdvec(&fields).expect("names and numbers can always be encoded");
+        let bytes = postcard::to_vec(&fields).expect("names and numbers can always be encoded");
         Self {
             id: record.id.0,
             checksum: storage::crc32c(&bytes),

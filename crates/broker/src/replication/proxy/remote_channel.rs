@@ -47,7 +47,7 @@ impl Outbox for RemoteOutbox {
         let Some(this) = self.proxy.upgrade() else {
             return 0;
         };
-        let mut deliveries = SmallVec::<[Delivery<'_>; 8]>::with_capacity(out.len());
+        let mut deliveries = SmallVec::<Delivery<'_>, 8>::with_capacity(out.len());
         for outgoing in out {
             match outgoing {
                 Outgoing::Deliver {

@@ -15,6 +15,7 @@ use broker_core::metadata::{MetadataEvent, QueueId};
 use broker_core::queue::{Entry, EntryId, QueueMachine};
 use broker_core::refusal::Tenant;
 use bytes::Bytes;
+use cluster::FormatError;
 use storage::{AppendixUpdate, Item, Location, LogStreamId, StorageError, Tier};
 
 use super::Snapshots;
@@ -202,7 +203,9 @@ pub(in crate::replication) fn install_group(
 /// Decodes a chunk and splits it by queue. No run is empty.
 fn decode_runs(chunk: io::Result<Bytes>) -> Result<Vec<MessageRun>, SnapshotError> {
     let mut runs: Vec<MessageRun> = Vec::new();
-    for message in postcard::from_bytes::<Vec<SnapshotMessage>>(&chunk?)? {
+    for message in
+        postcard::from_bytes::<Vec<SnapshotMessage>>(&chunk?).map_err(FormatError::from)?
+    {
         if message.entry > ENTRY_ID_MAX {
             return Err(SnapshotError::EntryId(message.entry));
         }
@@ -559,7 +562,7 @@ mod tests {
     #[test]
     fn a_snapshot_with_an_impossible_message_id_is_refused() {
         let read = |entry| {
-            let chunk = postcard::to_stdvec(&vec![message(entry, b"")]).unwrap();
+            let chunk = postcard::to_vec(&vec![message(entry, b"")]).unwrap();
             decode_runs(Ok(chunk.into()))
         };
         assert!(read(ENTRY_ID_MAX).is_ok());

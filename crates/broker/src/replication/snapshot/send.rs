@@ -21,7 +21,7 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, QUORUM_PRIORITY_DEFAULT};
 use broker_core::{QueueName, Timestamp, VhostName};
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{FormatError, NodeId};
 use serde::{Deserialize, Serialize};
 use storage::{SegmentBuffer, StorageError, Tier};
 use thiserror::Error;
@@ -55,7 +55,7 @@ pub(crate) enum SnapshotError {
     #[error("failed to read the snapshot received from another member: {0}")]
     Spool(#[from] io::Error),
     #[error(transparent)]
-    Format(#[from] postcard::Error),
+    Format(#[from] FormatError),
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error("failed to install the metadata snapshot of another member: {0}")]
@@ -313,7 +313,12 @@ pub(in crate::replication) fn chunk_of(
         }
     }
     messages.extend(SnapshotMessage::of_work_records(queue, records));
-    Ok((postcard::to_stdvec(&messages)?.into(), last))
+    Ok((
+        postcard::to_vec(&messages)
+            .map_err(FormatError::from)?
+            .into(),
+        last,
+    ))
 }
 
 /// A message whose bytes are not loaded yet.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::GroupId;
 use bytes::Bytes;
-use cluster::NodeId;
+use cluster::{FormatError, NodeId};
 
 use super::Snapshots;
 use super::own_copies::OwnCopy;
@@ -65,7 +65,7 @@ impl<'a> ChunkWriter<'a> {
         self.ready_bytes = 0;
         for piece in self.pieces.drain(..) {
             if bytes >= CHUNK_BYTES {
-                if !(self.send)(postcard::to_stdvec(&chunk)?.into()) {
+                if !(self.send)(postcard::to_vec(&chunk).map_err(FormatError::from)?.into()) {
                     return Ok(false);
                 }
                 (chunk, bytes) = (Vec::new(), 0);
@@ -88,7 +88,9 @@ impl<'a> ChunkWriter<'a> {
             bytes += message.as_ref().map_or(0, |message| message.blob.len());
             chunk.extend(message);
         }
-        Ok((self.send)(postcard::to_stdvec(&chunk)?.into()))
+        Ok((self.send)(
+            postcard::to_vec(&chunk).map_err(FormatError::from)?.into(),
+        ))
     }
 
     /// Returns what the receiver has of each listed message.

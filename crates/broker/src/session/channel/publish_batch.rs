@@ -52,7 +52,7 @@ pub(super) struct PublishBatch {
 struct GroupBatch {
     encoded: EncodedPublishes,
     /// Their positions among all publishes of the [`PublishBatch`].
-    runs: SmallVec<[Range<u32>; 2]>,
+    runs: SmallVec<Range<u32>, 2>,
 }
 
 impl PublishBatch {

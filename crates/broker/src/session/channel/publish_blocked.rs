@@ -41,8 +41,8 @@ impl Channel {
         node.context().flow.block_if_alarmed(&channel.connection);
         let is_of_commit = receipt.is_some();
         let is_plain = !is_of_commit && self.mode != ChannelMode::Confirm;
-        let mut open: SmallVec<[Arc<Queue>; 4]> = SmallVec::new();
-        let mut closed: SmallVec<[_; 4]> = SmallVec::new();
+        let mut open: SmallVec<Arc<Queue>, 4> = SmallVec::new();
+        let mut closed: SmallVec<_, 4> = SmallVec::new();
         for (queue, delay_ms) in prepared.route.queues_and_stores() {
             let bytes = queue.logical_bytes(message.lengths());
             let incoming = IncomingPublish {

@@ -17,7 +17,7 @@ const ROUTES_MAX: usize = 32;
 /// The counts of this turn's publishes, by route.
 #[derive(Default)]
 pub(crate) struct PendingPublishCounts {
-    by_route: SmallVec<[(Arc<Route>, ExchangePublishCounts); 1]>,
+    by_route: SmallVec<(Arc<Route>, ExchangePublishCounts), 1>,
 }
 
 impl PendingPublishCounts {

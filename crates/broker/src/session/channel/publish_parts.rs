@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::Channel;
 use super::prepare::PreparedPublish;
@@ -24,7 +24,7 @@ pub struct PublishProgress(Option<Arc<RepublishProgress>>);
 pub struct PublishParts {
     /// `None` for a first attempt with at most one target, which cannot succeed in part.
     progress: Option<RepublishProgress>,
-    routes: SmallVec<[Arc<Route>; 1]>,
+    routes: SmallVec<Arc<Route>, 1>,
 }
 
 /// The result of an attempt of which some parts were nacked.
@@ -94,7 +94,7 @@ impl Channel {
             self.accept(&publish, whole)?;
             (!publish.exchange.is_empty()).then(|| PublishParts {
                 progress: None,
-                routes: smallvec![whole.route.clone()],
+                routes: SmallVec::from([whole.route.clone()]),
             })
         };
         self.publish_cache = Some(cache);

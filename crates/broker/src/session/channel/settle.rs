@@ -212,7 +212,7 @@ impl Channel {
             {
                 self.settled_groups.push(group);
             }
-            let entries: SmallVec<[_; 64]> = run.iter().map(|(_, entry, _)| *entry).collect();
+            let entries: SmallVec<_, 64> = run.iter().map(|(_, entry, _)| *entry).collect();
             self.settle_run(&queue, &entries, run[0].2);
         }
         self.settles = settles;

@@ -33,10 +33,10 @@ fn hex(bytes: &[u8]) -> String {
 /// Checks that the value has these bytes, and that they decode to a value with the same bytes.
 #[track_caller]
 fn check_serde<T: Serialize + DeserializeOwned>(value: &T, expected: &str) {
-    let bytes = postcard::to_stdvec(value).unwrap();
+    let bytes = postcard::to_vec(value).unwrap();
     assert_eq!(hex(&bytes), expected);
     let decoded: T = postcard::from_bytes(&bytes).unwrap();
-    assert_eq!(hex(&postcard::to_stdvec(&decoded).unwrap()), expected);
+    assert_eq!(hex(&postcard::to_vec(&decoded).unwrap()), expected);
 }
 
 /// As `check_serde`, for a type of openraft.
@@ -160,12 +160,13 @@ fn control_records_and_checkpoints_keep_their_bytes() {
         behind: true,
         ..GroupCheckpoint::default()
     };
-    let encode = |checkpoint: &GroupCheckpoint| postcard::to_stdvec(checkpoint).unwrap();
+    let encode = |checkpoint: &GroupCheckpoint| postcard::to_vec(checkpoint).unwrap();
     let version_4 = "01ad02030101ac02020901ac020207020301020303020304050102030405010aad02030100";
     let to_hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
     assert_eq!(to_hex(&encode(&checkpoint)), format!("{version_4}0000"));
     for (version, lacking_lists) in [(3, 3), (4, 2), (5, 0)] {
-        let mut stored = postcard::to_extend(&checkpoint, vec![version]).unwrap();
+        let mut stored = vec![version];
+        postcard::to_extend(&checkpoint, &mut stored).unwrap();
         stored.truncate(stored.len() - lacking_lists);
         assert_eq!(
             encode(&GroupCheckpoint::read(&stored).unwrap()),

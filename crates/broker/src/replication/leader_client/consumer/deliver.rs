@@ -55,7 +55,7 @@ impl LeaderClient {
         }
         deliveries.record_queue(queue.id, |id| context.has_queue(id));
         let mut traffic = QueueTraffic::default();
-        let mut frames = SmallVec::<[Outgoing<'_>; 8]>::with_capacity(run.len());
+        let mut frames = SmallVec::<Outgoing<'_>, 8>::with_capacity(run.len());
         for &Delivery {
             entry,
             redelivered,
