@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make network namespaces and start a container engine, whose files cannot be on an overlay.
       # Its memory limits need the host's control groups.
       options: --privileged --init --volume /tmp --cgroupns host
@@ -35,7 +35,7 @@ jobs:
           fetch-depth: 0 # The upgrade test builds the previous release.
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -51,7 +51,7 @@ jobs:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: test
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm # The packages need its C library or a later one.
+    container: rust:1.100-bookworm # The packages need its C library or a later one.
     steps:
       - uses: actions/checkout@v4
       - uses: azure/setup-helm@v4
