@@ -102,7 +102,7 @@ impl Machines {
         assert!(self.small_disks, "an ordinary disk is not filled");
         let root = PathBuf::from(format!("/proc/{}/root", node.pid()));
         let dir = node.data_dir();
-        let dir = dir.strip_prefix("/").unwrap_or(dir);
+        let dir = dir.trim_prefix("/");
         let path = root.join(dir).join(BALLAST);
         let mut file = File::create(&path).expect("The disk takes a file.");
         let piece = [1; BALLAST_PIECE];

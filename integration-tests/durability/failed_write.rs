@@ -25,7 +25,7 @@ fn run(script: &str, volume: &ThinVolume) -> Result<(), String> {
         .arg(&volume.mounted_at);
     let output = command.output().map_err(|error| error.to_string())?;
     let error = || String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    output.status.success().then_some(()).ok_or_else(error)
+    output.status.success().ok_or_else(error)
 }
 
 struct ThinVolume {

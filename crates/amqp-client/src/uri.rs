@@ -80,7 +80,7 @@ impl FromStr for Uri {
             port,
             user: user.map(percent_decoded).transpose()?,
             password: password.map(percent_decoded).transpose()?.map(Password),
-            vhost: vhost_of(path.strip_prefix('/').unwrap_or(path))?,
+            vhost: vhost_of(path.trim_prefix('/'))?,
             query: split_query(query)?,
             redacted: format!("{scheme}://{address}{path}"),
         })
@@ -106,7 +106,7 @@ fn split_address(address: &str) -> Result<(Option<String>, Option<u16>), UriErro
     let (host, port) = match address.strip_prefix('[') {
         Some(bracketed) => match bracketed.split_once(']').ok_or(UriError::NoHost)? {
             (host, "") => (host, None),
-            (host, behind) => (host, Some(behind.strip_prefix(':').unwrap_or(behind))),
+            (host, behind) => (host, Some(behind.trim_prefix(':'))),
         },
         None => match address.split_once(':') {
             Some((host, port)) => (host, Some(port)),

@@ -152,11 +152,13 @@ fn queue_name(name: &ShortString) -> QueueName {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
     fn line_breaks_are_stripped_from_names() {
         assert_eq!(strip_line_breaks("cr\r\nlf"), "crlf");
-        assert!(matches!(strip_line_breaks("plain"), Cow::Borrowed("plain")));
+        assert_matches!(strip_line_breaks("plain"), Cow::Borrowed("plain"));
     }
 }

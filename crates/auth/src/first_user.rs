@@ -125,8 +125,8 @@ fn from_file(variable: &'static str, path: PathBuf) -> Result<String, FirstUserE
         });
     }
     // Editors and `echo` end a file with a line break that is not part of the value.
-    let value = text.strip_suffix('\n').unwrap_or(&text);
-    let value = value.strip_suffix('\r').unwrap_or(value);
+    let value = text.trim_suffix('\n');
+    let value = value.trim_suffix('\r');
     if value.is_empty() || text.len() as u64 > FIRST_USER_FILE_BYTES_MAX {
         return Err(FirstUserError::EmptyOrTooLarge { variable, path });
     }

@@ -18,7 +18,7 @@ pub fn parse(text: &[u8]) -> Result<Millis> {
 }
 
 fn parse_text(text: &str) -> Result<Millis, ExpirationError> {
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['+', '-']);
     let digits_end = unsigned
         .find(|letter: char| !letter.is_ascii_digit())
         .unwrap_or(unsigned.len());

@@ -211,7 +211,7 @@ pub(crate) fn count_of(count: impl std::fmt::Display, plural: &str) -> String {
     }
     match plural.strip_suffix("ies") {
         Some(stem) => format!("1 {stem}y"),
-        None => format!("1 {}", plural.strip_suffix('s').unwrap_or(plural)),
+        None => format!("1 {}", plural.trim_suffix('s')),
     }
 }
 

@@ -67,9 +67,7 @@ fn split_flag(word: &str) -> (&str, Option<&str>) {
         };
     }
     match word.split_at_checked(2) {
-        Some((flag, value)) if !value.is_empty() => {
-            (flag, Some(value.strip_prefix('=').unwrap_or(value)))
-        }
+        Some((flag, value)) if !value.is_empty() => (flag, Some(value.trim_prefix('='))),
         _ => (word, None),
     }
 }

@@ -2,6 +2,8 @@
 //! which replay the committed corpus and random bytes through the same checks.
 #![allow(dead_code)] // Each fuzz target uses one of them.
 
+use std::assert_matches;
+
 use amqp::{
     Content, FRAME_ENVELOPE_BYTES, Frame, FrameDecoder, FrameEncoder, Method, Properties,
     PropertiesBuilder, PropertyScan, Table, TableEncoding, encode_ack, encode_method_with_table,
@@ -27,7 +29,7 @@ pub(crate) fn frames(data: &[u8]) {
             }
             Err(fault) => {
                 assert!(fault.explanation().starts_with("type "));
-                assert!(matches!(fault.reply_code().number(), 501 | 505));
+                assert_matches!(fault.reply_code().number(), 501 | 505);
                 return;
             }
         }

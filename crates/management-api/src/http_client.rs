@@ -442,6 +442,8 @@ fn is_loopback_url(url: &Uri) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -474,6 +476,6 @@ mod tests {
             certificates: Vec::new(),
             insecure: false,
         });
-        assert!(matches!(refused, Err(ClientError::Options(_))));
+        assert_matches!(refused, Err(ClientError::Options(_)));
     }
 }

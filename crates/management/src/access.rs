@@ -380,7 +380,7 @@ fn existing_vhosts(metadata: &Metadata, only: Option<&str>) -> Vec<VhostName> {
 }
 
 fn require(has_tag: bool, reason: &'static str) -> Result<()> {
-    has_tag.then_some(()).ok_or(ApiError::NotAuthorised(reason))
+    has_tag.ok_or(ApiError::NotAuthorised(reason))
 }
 
 /// Takes the caller that the route's access check has admitted.

@@ -124,6 +124,8 @@ fn ipv6(addresses: v1::IPv6) -> Endpoints {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// 192.0.2.1:1000 to 192.0.2.2:5672, and an empty extension.
@@ -166,9 +168,9 @@ mod tests {
     #[tokio::test]
     async fn anything_else_is_refused() {
         let missing = read(&mut &b"AMQP\0\0\x09\x01"[..]).await;
-        assert!(matches!(missing, Err(HeaderError::Missing)));
+        assert_matches!(missing, Err(HeaderError::Missing));
         let cut_off = read(&mut &b"PROXY TCP4 192.0"[..]).await;
-        assert!(matches!(cut_off, Err(HeaderError::Socket(_))));
+        assert_matches!(cut_off, Err(HeaderError::Socket(_)));
         for header in [
             b"PROXY TCP4 192.0.2.1 192.0.2.2 1000 5672\n".to_vec(),
             b"PROXY TCP4 192.0.2.1 192.0.2.2 70000 5672\r\n".to_vec(),

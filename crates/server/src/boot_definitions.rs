@@ -208,7 +208,7 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
             let text = settings::parse_error_text(&error);
             // The message already begins with the line and the column.
             let position = format!(" at line {} column {}", place.line, place.column);
-            let text = text.strip_suffix(position.as_str()).unwrap_or(&text);
+            let text = text.trim_suffix(position.as_str());
             let what = if error.is_data() {
                 "definitions"
             } else {

@@ -86,6 +86,7 @@ impl ListenError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::TcpListener;
 
     use super::*;
@@ -101,7 +102,7 @@ mod tests {
         let bound = bind(KEY, Listen::Off, |_| -> io::Result<()> {
             panic!("nothing to bind")
         });
-        assert!(matches!(bound, Ok(None)));
+        assert_matches!(bound, Ok(None));
     }
 
     #[test]

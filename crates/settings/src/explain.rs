@@ -82,7 +82,7 @@ fn reference_comment(key: &str) -> Vec<String> {
                 comment.clear();
                 after_key = false;
             }
-            comment.push(words.strip_prefix(' ').unwrap_or(words).to_owned());
+            comment.push(words.trim_prefix(' ').to_owned());
         } else if let Some((found, _)) = line.split_once(':') {
             if found == name {
                 return comment;

@@ -274,9 +274,7 @@ fn wait_for_subscriptions(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<
         let is_read = |queue| statuses.iter().any(|own| own.read_streams.contains(&queue));
         let has_started = streams.clone().all(|(queue, _)| is_read(queue))
             && (!needs_binding || statuses.iter().any(|own| own.is_entrance_bound));
-        has_started
-            .then_some(())
-            .ok_or_else(|| not_live("a link does not start".to_owned()))
+        has_started.ok_or_else(|| not_live("a link does not start".to_owned()))
     })?;
     // "A message that is published while a link starts can arrive twice" (`docs/reference/federation.md`).
     cluster.run_until(now() + Duration::from_secs(1));
@@ -287,9 +285,7 @@ fn wait_for_subscriptions(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<
 fn has_shovel_position(cluster: &Cluster) -> Result<(), Unmet> {
     let statuses = cluster.query(Status::of).map_err(not_live)?;
     let is_stored = statuses.iter().all(|own| own.has_shovel_position);
-    is_stored
-        .then_some(())
-        .ok_or_else(|| not_live("a shovel does not store its position".to_owned()))
+    is_stored.ok_or_else(|| not_live("a shovel does not store its position".to_owned()))
 }
 
 fn declare(cluster: &mut Cluster, machine: Machine) -> Result<(), Unmet> {
@@ -363,9 +359,7 @@ fn drain_pipeline(cluster: &mut Cluster, pipeline: &Pipeline) -> Result<(), Unme
         let since = *empty_since.insert(earlier.unwrap_or_else(now));
         let since = since.max(history::read(last_delivery));
         let is_quiet = now() >= since + quiet_time;
-        is_quiet
-            .then_some(())
-            .ok_or_else(|| not_live("messages keep arriving".to_owned()))
+        is_quiet.ok_or_else(|| not_live("messages keep arriving".to_owned()))
     })
 }
 

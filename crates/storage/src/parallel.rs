@@ -45,6 +45,7 @@ pub(crate) fn try_map<T: Sync, R: Send>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::Barrier;
 
     use super::*;
@@ -62,6 +63,6 @@ mod tests {
             "a" => Ok(()),
             _ => Err(StorageError::WrongState(item)),
         });
-        assert!(matches!(failed, Err(StorageError::WrongState("b"))));
+        assert_matches!(failed, Err(StorageError::WrongState("b")));
     }
 }

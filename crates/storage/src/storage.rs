@@ -136,7 +136,7 @@ impl Storage {
         let disk = retrying(Some(Arc::clone(&pace)));
         disk.create_dir(dir).during("create", dir)?;
         // The parent of a relative path with one component is the working directory.
-        let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let parent = dir.parent().filter(|parent| !parent.is_empty());
         let parent = parent.unwrap_or(Path::new("."));
         match disk.sync_dir(parent) {
             // A parent with mode 0711 cannot be opened. This user did not create anything in it.

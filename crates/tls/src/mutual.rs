@@ -144,10 +144,7 @@ fn general(error: impl std::fmt::Display) -> Error {
 
 /// Returns an IPv6 literal as certificates name it, without brackets and zone.
 fn without_brackets(host: &str) -> &str {
-    match host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'))
-    {
+    match host.strip_circumfix('[', ']') {
         Some(literal) => literal
             .split_once('%')
             .map_or(literal, |(address, _)| address),

@@ -1,5 +1,6 @@
 //! Concurrency, order, and control at run time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -31,7 +32,7 @@ fn exactly_as_many_handlers_run_as_are_allowed_also_after_a_resize() {
         listener.resize(50).await?;
         expect_soon("running handlers", &50, || gate.seen().len());
         expect_consumers(["q-1.2 30", "q-2.2 30"]);
-        assert!(matches!(listener.resize(0).await, Err(Error::Config(_))));
+        assert_matches!(listener.resize(0).await, Err(Error::Config(_)));
         assert_eq!(listeners.snapshot().pools[0].channels.max, 52);
 
         listener.pause().await?;
@@ -95,7 +96,7 @@ fn a_drain_requeues_what_is_unfinished_at_its_timeout() {
             (2, 3)
         );
         fixture.channel.expect_ready("q", 10);
-        assert!(matches!(listener.resume().await, Err(Error::Closed(_))));
+        assert_matches!(listener.resume().await, Err(Error::Closed(_)));
 
         gate.set_open(true);
         let again = listeners.listen("q", options, gate.handler()).await?;

@@ -1,5 +1,7 @@
 //! Publisher pools and replies.
 
+use std::assert_matches;
+
 use integration_tests::{Properties, QueueSpec, expect_soon};
 use sluicemq_listener::{
     Context, Error, HandlerResult, ListenerOptions, Message, Outcome, Publication,
@@ -79,15 +81,12 @@ fn publish_errors_say_what_happened_and_leave_the_pool_usable() {
         let publisher = listeners.publisher("default").await?;
         let to_queue =
             async |queue: &str| publisher.publish(Publication::to_queue(queue, "")).await;
-        assert!(matches!(
-            to_queue("missing").await,
-            Err(Error::Unroutable { .. })
-        ));
-        assert!(matches!(to_queue("full").await, Err(Error::Nacked { .. })));
-        assert!(matches!(
+        assert_matches!(to_queue("missing").await, Err(Error::Unroutable { .. }));
+        assert_matches!(to_queue("full").await, Err(Error::Nacked { .. }));
+        assert_matches!(
             to_queue(&"q".repeat(256)).await,
             Err(Error::NameTooLong { .. })
-        ));
+        );
         let error = publisher
             .publish(Publication::to_exchange("missing", "", ""))
             .await;

@@ -1,5 +1,7 @@
 //! The firehose: publishes and deliveries in a traced vhost are copied to `amq.rabbitmq.trace`.
 
+use std::assert_matches;
+
 use integration_tests::request::exchange_bind;
 use integration_tests::{
     Channel, Close, Connection, ConsumerSpec, Delivery, ExchangeSpec, Login, Method, Properties,
@@ -91,7 +93,7 @@ fn a_publish_is_traced_with_its_properties_keys_and_queues() {
         assert_eq!(trace.get("user"), Some(&Value::from("guest")));
         assert_eq!(trace.get("channel"), Some(&Value::I32(7)));
         for header in ["node", "connection", "vhost"] {
-            assert!(matches!(trace.get(header), Some(Value::Text(text)) if !text.is_empty()));
+            assert_matches!(trace.get(header), Some(Value::Text(text)) if !text.is_empty());
         }
         let Some(Value::Table(properties)) = trace.get("properties") else {
             panic!("expected the properties; got: {trace:?}");

@@ -76,7 +76,7 @@ fn labels(text: &str) -> Option<(BTreeMap<String, String>, &str)> {
         if !is_name(name) || !is_first {
             return None;
         }
-        rest = after.strip_prefix(',').unwrap_or(after);
+        rest = after.trim_prefix(',');
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests that the outbox emits complete frames in order and enforces its limits.
 
+use std::assert_matches;
+
 use amqp::{Frame, FrameDecoder, FrameKind, Method};
 use bytes::Bytes;
 
@@ -171,7 +173,7 @@ async fn client_that_never_reads_is_dropped_at_the_outbox_limit() {
     assert!(outbox.must_pause(|| false));
     outbox.push(1, &[deliver(100, &large, &large)]);
     outbox.wait_for_failure().await;
-    assert!(matches!(outbox.take_error(), OutboxError::Overfull));
+    assert_matches!(outbox.take_error(), OutboxError::Overfull);
     assert_eq!(outbox.push(1, &[deliver(101, &large, &large)]), 0);
     assert!(written(&outbox).is_empty(), "its memory is given back");
 }

@@ -1,5 +1,6 @@
 //! A test client that can send any bytes, valid or not.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use amqp::protocol::{AMQPClass, basic, channel, connection, queue};
@@ -261,10 +262,10 @@ impl Client {
             .await;
         self.open_vhost("/").await;
         let opened = self.method(0).await;
-        assert!(matches!(
+        assert_matches!(
             opened,
             AMQPClass::Connection(connection::AMQPMethod::OpenOk(_))
-        ));
+        );
     }
 
     /// Sends the protocol header and the login, and returns the server's `connection.tune`.
@@ -285,10 +286,10 @@ impl Client {
     pub(super) async fn start_ok(&mut self, mechanism: &str, response: &[u8], properties: &Table) {
         self.send(&amqp::PROTOCOL_HEADER).await;
         let start = self.method(0).await;
-        assert!(matches!(
+        assert_matches!(
             start,
             AMQPClass::Connection(connection::AMQPMethod::Start(_))
-        ));
+        );
         let start_ok = connection::StartOk {
             mechanism: mechanism.into(),
             response: LongString::from(response.to_vec()),
@@ -326,10 +327,7 @@ impl Client {
     pub(super) async fn open_channel(&mut self, number: u16) {
         self.send_method(number, channel_open()).await;
         let opened = self.method(number).await;
-        assert!(matches!(
-            opened,
-            AMQPClass::Channel(channel::AMQPMethod::OpenOk(_))
-        ));
+        assert_matches!(opened, AMQPClass::Channel(channel::AMQPMethod::OpenOk(_)));
     }
 
     /// Declares a transient queue and waits for the reply.

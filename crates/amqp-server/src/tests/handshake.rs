@@ -1,5 +1,7 @@
 //! Tests of successful and failing handshakes.
 
+use std::assert_matches;
+
 use amqp::protocol::{AMQPClass, connection};
 use amqp::{PROTOCOL_HEADER, Table, Value};
 
@@ -43,10 +45,10 @@ async fn the_0_9_header_is_served() {
     let (mut client, _) = fixture.connect();
     client.send(b"AMQP\x01\x01\x00\x09").await;
     let start = client.method(0).await;
-    assert!(matches!(
+    assert_matches!(
         start,
         AMQPClass::Connection(connection::AMQPMethod::Start(_))
-    ));
+    );
 }
 
 #[tokio::test]

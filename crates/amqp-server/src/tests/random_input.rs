@@ -4,6 +4,8 @@
 #[path = "../../../fuzz/harnesses/connection.rs"]
 mod script;
 
+use std::assert_matches;
+
 use amqp::protocol::AMQPClass;
 use amqp::protocol::connection::AMQPMethod;
 use proptest::collection::vec;
@@ -47,7 +49,7 @@ async fn check_other_client(fixture: &TestBroker) {
     bystander.declare(1, "bystander").await;
     bystander.publish(1, "bystander", b"still here").await;
     let got = bystander.get(1, "bystander").await;
-    assert!(matches!(got, Received::GetOk { body, .. } if body == b"still here"));
+    assert_matches!(got, Received::GetOk { body, .. } if body == b"still here");
     bystander.close().await;
 }
 

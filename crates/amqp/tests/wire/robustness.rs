@@ -1,5 +1,7 @@
 //! Rubbish, cut and bent frames: a typed fault or patience, never a panic.
 
+use std::assert_matches;
+
 use amqp::{
     BasicDeliver, BasicPublish, Content, ContentByReference, ContentHeader, FrameDecoder,
     FrameEncoder, FrameKind, Method, MethodError, Properties, PropertyError, ReplyCode,
@@ -228,10 +230,7 @@ fn property_faults_have_names() {
         Err(PropertyError::TrailingBytes { bytes: 1 })
     );
     let bad_headers = [0x20, 0, 0, 0, 0, 3, 1, b'k', b'?'];
-    assert!(matches!(
-        parse(&bad_headers),
-        Err(PropertyError::Headers(_))
-    ));
+    assert_matches!(parse(&bad_headers), Err(PropertyError::Headers(_)));
 }
 
 proptest! {

@@ -1,5 +1,6 @@
 //! Tests of logins against a small in-memory user directory.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -171,14 +172,14 @@ fn empty_loopback_users_allows_remote_logins() {
         ..AuthPolicy::default()
     };
     let outcome = authenticator(policy).authenticate("PLAIN", b"\0guest\0guest", REMOTE);
-    assert!(matches!(outcome, AuthOutcome::Authenticated { .. }));
+    assert_matches!(outcome, AuthOutcome::Authenticated { .. });
 }
 
 #[test]
 fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
     let default = authenticator(AuthPolicy::default());
     let outcome = default.authenticate("ANONYMOUS", b"whatever", LOOPBACK);
-    assert!(matches!(outcome, AuthOutcome::Authenticated { user, .. } if user == "guest"));
+    assert_matches!(outcome, AuthOutcome::Authenticated { user, .. } if user == "guest");
 
     let refusal = refused(default.authenticate("ANONYMOUS", b"", REMOTE));
     assert_eq!(
@@ -254,10 +255,10 @@ fn passwords_over_http_follow_the_same_rules() {
     let authenticator = authenticator(AuthPolicy::default());
     let check =
         |user, password: &str, peer| authenticator.check_password(user, password.as_bytes(), peer);
-    assert!(matches!(
+    assert_matches!(
         check("alice", "wonderland", REMOTE),
         AuthOutcome::Authenticated { .. }
-    ));
+    );
     refused(check("alice", "", REMOTE));
     refused(check("guest", "guest", REMOTE));
 }

@@ -451,6 +451,8 @@ fn unusable(parameter: &Parameter, error: &InvalidParameter) -> Member {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use broker_core::metadata::VhostRecord;
     use broker_core::{MetadataChange, UserName};
     use serde_json::{Value, json};
@@ -581,13 +583,13 @@ mod tests {
         );
         assert_eq!(selected(UpstreamSelector::Set(ALL)).len(), 2);
         let matching = selected(UpstreamSelector::Pattern("^u"));
-        assert!(matches!(
+        assert_matches!(
             &matching[..],
             [Member {
                 upstream: Err(_),
                 ..
             }]
-        ));
+        );
         assert!(selected(UpstreamSelector::Name("none")).is_empty());
     }
 

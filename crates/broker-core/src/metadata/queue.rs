@@ -71,10 +71,7 @@ impl Metadata {
                 |arguments: &Table| self.compare_declaration(current, arguments, wanted, default);
             compare(&current.arguments).or_else(|refusal| {
                 let mut earlier = current.earlier_arguments.iter();
-                earlier
-                    .any(|own| compare(own).is_ok())
-                    .then_some(())
-                    .ok_or(refusal)
+                earlier.any(|own| compare(own).is_ok()).ok_or(refusal)
             })?;
             return Ok(DeclareQueueAction::Exists(current.clone()));
         }

@@ -1,5 +1,7 @@
 //! Tests of losses and warnings, on brokers that are described as JSON.
 
+use std::assert_matches;
+
 use serde_json::{Value, json};
 
 use crate::consequences::{
@@ -180,10 +182,7 @@ fn a_lower_limit_is_a_loss_if_the_queue_cannot_be_counted() {
     let before = broker(&json!({"queues": {"q": {}}}));
     let after = applied(&before, &json!({"queues": {"q": {"max-length": 99}}}));
     let found = between(&before, &after, |_| None);
-    assert!(matches!(
-        found[0].effect,
-        Effect::OverLimit { removed: None, .. }
-    ));
+    assert_matches!(found[0].effect, Effect::OverLimit { removed: None, .. });
     assert!(found[0].loss().is_some());
 }
 
@@ -196,7 +195,7 @@ fn an_expiry_is_a_loss_only_without_consumers() {
     .map(|own| json!({"queues": {"q": own}}));
     for (contents, is_loss) in [(ready(10), true), (consumed(ready(10)), false)] {
         let found = change(&from, &to, &[("q", contents)]);
-        assert!(matches!(found[0].effect, Effect::Expires { .. }));
+        assert_matches!(found[0].effect, Effect::Expires { .. });
         assert_eq!(found[1].effect, Effect::LosesDeadLetterExchange);
         assert_eq!(
             [0, 1].map(|own| found[own].loss().is_some()),

@@ -112,16 +112,10 @@ impl<'a> CommandLine<'a> {
 }
 
 fn parse_value(text: &str) -> Value {
-    if let Some(quoted) = text
-        .strip_prefix('\'')
-        .and_then(|rest| rest.strip_suffix('\''))
-    {
+    if let Some(quoted) = text.strip_circumfix('\'', '\'') {
         return Value::from(quoted);
     }
-    if let Some(list) = text
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'))
-    {
+    if let Some(list) = text.strip_circumfix('[', ']') {
         return Value::Array(list.split(',').map(parse_value).collect());
     }
     let number = |suffix: char| {

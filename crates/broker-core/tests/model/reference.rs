@@ -1,5 +1,6 @@
 //! A queue as a plain list, and the judgement of effects.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::dead_letter::DeathReason;
@@ -439,7 +440,7 @@ impl Naive {
     fn gone(&mut self, call: &Call, id: EntryId, why: RemovalReason) {
         let reason = match why {
             RemovalReason::Acked => {
-                assert!(matches!(call, Call::Ack(ids) if ids.contains(&id)));
+                assert_matches!(call, Call::Ack(ids) if ids.contains(&id));
                 assert!(self.is_held(id));
                 None
             }

@@ -181,7 +181,7 @@ fn repair(
 /// Returns one line for each damaged file, which does not depend on where the directory is mounted.
 fn findings(dir: &DamagedDirectory, data_dir: &Path) -> impl Iterator<Item = String> {
     dir.findings.iter().map(move |(path, (_, text))| {
-        let name = path.strip_prefix(data_dir).unwrap_or(path);
+        let name = path.trim_prefix(data_dir);
         text.replacen(&*path.to_string_lossy(), &name.to_string_lossy(), 1)
     })
 }

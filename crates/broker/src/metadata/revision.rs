@@ -138,9 +138,7 @@ pub(super) fn check_proposal<M: Deref<Target = Metadata>>(
     if let Some(what) = change.parts().iter().find_map(addition_of_0_5_0) {
         // This flag follows those that `ApplyFiles` needs.
         let is_known = metadata().has_feature(Feature::DeliveryControls);
-        return is_known
-            .then_some(())
-            .ok_or_else(|| Refusal::UpgradeUnfinished { what: what.into() });
+        return is_known.ok_or_else(|| Refusal::UpgradeUnfinished { what: what.into() });
     }
     let wanted = match change {
         MetadataChange::DeclareQueue(wanted) => wanted,

@@ -1,6 +1,7 @@
 //! Delivery limits, delays, timeouts and dead letters on a running node, with a restart in between
 //! where something must survive it.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use amqp::{Properties, PropertiesBuilder, Table, Value};
@@ -387,13 +388,13 @@ async fn a_late_ack_settles_nothing_after_the_delivery_was_taken_back() {
     // A shorter timeout reaches deliveries that are out.
     set_policy(&broker, &[("consumer-timeout", PolicyValue::Integer(50))]).await;
     let again = client.take_sent(1).await;
-    assert!(matches!(
+    assert_matches!(
         &again[0],
         Sent::Deliver {
             redelivered: true,
             ..
         }
-    ));
+    );
     set_policy(
         &broker,
         &[("consumer-timeout", PolicyValue::Integer(3_600_000))],

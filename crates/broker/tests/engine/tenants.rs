@@ -1,5 +1,6 @@
 //! Limits that keep one user or vhost from taking what others need.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -110,7 +111,7 @@ async fn a_message_above_the_size_limit_is_refused_in_the_middle_of_a_row() {
         body: body.as_bytes(),
     });
     let refusal = client.channel.publish_run(first, || more.next());
-    assert!(matches!(refusal, Err(Refusal::TenantLimit { .. })));
+    assert_matches!(refusal, Err(Refusal::TenantLimit { .. }));
     assert_eq!(client.drain("q").await, ["a", "b"]);
 }
 

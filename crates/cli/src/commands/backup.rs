@@ -144,7 +144,7 @@ fn version_in(head: &[u8]) -> Option<String> {
 fn publish(file: &File, partial: &Path, name: &Path) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(partial, name)?;
-    let dir = name.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = name.parent().filter(|dir| !dir.is_empty());
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }
 

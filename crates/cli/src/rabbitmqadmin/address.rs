@@ -82,7 +82,7 @@ pub(super) fn url(settings: &Settings) -> Result<String> {
     // The prefix includes `/api` in version 2, and precedes it in version 1.
     let prefix = settings.get(Setting::PathPrefix).unwrap_or_default();
     let prefix = format!("/{}", prefix.trim_matches('/'));
-    let prefix = prefix.strip_suffix("/api").unwrap_or(&prefix);
+    let prefix = prefix.trim_suffix("/api");
     let prefix = prefix.trim_end_matches('/');
     Ok(format!("{scheme}://{host}:{port}{prefix}"))
 }

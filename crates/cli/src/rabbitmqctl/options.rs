@@ -120,7 +120,7 @@ fn names(nodes: &Value) -> Vec<&str> {
 /// RabbitMQ use names that no member has. Such a name is taken to mean `serving`, unless that
 /// could change the wrong node of a cluster.
 fn is_acceptable(wanted: &str, serving: &str, members: &[&str], changes: bool) -> bool {
-    let local_name = wanted.strip_suffix("@localhost").unwrap_or(wanted);
+    let local_name = wanted.trim_suffix("@localhost");
     if members.contains(&wanted) {
         return wanted == serving;
     }

@@ -252,6 +252,8 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     async fn meet(
@@ -333,7 +335,7 @@ mod tests {
             let why = dialed.unwrap_err().to_string();
             assert!(why.contains(release) && why.contains("to 0.4.0"), "{why}");
             let (_, accepted) = meet_in("s", old, "s", VERSIONS, 2).await;
-            assert!(matches!(accepted, Err(LinkError::Unanswered)));
+            assert_matches!(accepted, Err(LinkError::Unanswered));
         }
     }
 
@@ -368,7 +370,7 @@ mod tests {
     #[tokio::test]
     async fn a_node_that_is_not_the_expected_one_is_refused() {
         let (dialed, _) = meet("s", "s", 3).await;
-        assert!(matches!(dialed, Err(LinkError::WrongNode { .. })));
+        assert_matches!(dialed, Err(LinkError::WrongNode { .. }));
     }
 
     #[test]

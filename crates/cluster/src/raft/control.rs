@@ -151,6 +151,8 @@ pub fn voters_in_record(record: &[u8]) -> Option<Vec<u64>> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::raft::types::leader_id;
 
@@ -179,13 +181,10 @@ mod tests {
             .unwrap()
             .to_vec();
         bytes[0] = 200;
-        assert!(matches!(
+        assert_matches!(
             read::<ControlRecord>(&bytes),
             Err(ControlError::Version(200))
-        ));
-        assert!(matches!(
-            read::<ControlRecord>(&[]),
-            Err(ControlError::Empty)
-        ));
+        );
+        assert_matches!(read::<ControlRecord>(&[]), Err(ControlError::Empty));
     }
 }

@@ -322,7 +322,7 @@ fn parse(body: &[u8], metadata: &Metadata) -> Result<(Definitions, Vec<ImportNot
         ));
     }
     // Some editors write a UTF-8 byte order mark.
-    let json = json.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(json);
+    let json = json.trim_prefix(b"\xEF\xBB\xBF");
     if !json.trim_ascii_start().starts_with(b"{") {
         return Err(ApiError::bad_request("failed_to_parse_json"));
     }

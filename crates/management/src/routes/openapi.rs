@@ -118,7 +118,7 @@ fn operation(
 ) -> Value {
     let mut parameters: Vec<Value> = path
         .split('/')
-        .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
+        .filter_map(|segment| segment.strip_circumfix('{', '}'))
         .map(|name| {
             json!({"name": name.trim_start_matches('*'), "in": "path", "required": true,
                    "schema": {"type": "string"}})

@@ -1,5 +1,7 @@
 //! Connections, channels and consumers.
 
+use std::assert_matches;
+
 use amqp::{Table, Value};
 use broker::{Consume, Signal};
 use broker_core::{ConsumerTag, QueueName, Refusal};
@@ -64,10 +66,7 @@ async fn all_connections_of_a_user_are_closed_at_once() {
     assert_eq!(listed, json!(expected));
     admin.remove("/api/connections/username/guest").await;
     for session in [&one, &other] {
-        assert!(matches!(
-            session.next_signal().await,
-            Signal::CloseConnection { .. }
-        ));
+        assert_matches!(session.next_signal().await, Signal::CloseConnection { .. });
     }
     admin.remove("/api/connections/username/nobody").await;
 }

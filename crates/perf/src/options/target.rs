@@ -123,6 +123,8 @@ impl FromStr for Target {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn parse(text: &str) -> Result<Target, TargetError> {
@@ -143,7 +145,7 @@ mod tests {
     fn each_bad_part_of_a_target_is_named() {
         let shape = TargetError::Shape("amqp://h".to_owned());
         assert_eq!(parse("amqp://h"), Err(shape));
-        assert!(matches!(parse("a=http://h"), Err(TargetError::Uri(_))));
+        assert_matches!(parse("a=http://h"), Err(TargetError::Uri(_)));
         let pid = TargetError::Pid("x".to_owned());
         assert_eq!(parse("a=amqp://h,pid=x"), Err(pid));
         let option = TargetError::Option("colour=red".to_owned());

@@ -1,6 +1,7 @@
 //! Tests of the publisher role without a socket: the frames that it sends and how it handles
 //! replies.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use amqp::{BasicReturn, FrameDecoder, FrameKind, OtherMethod, Properties};
@@ -310,15 +311,15 @@ fn several_targets_are_served_in_turn() {
 #[test]
 fn unrequested_confirm_is_a_broker_error() {
     let mut bench = PublisherFixture::new(plan(ConfirmMode::None));
-    assert!(matches!(
+    assert_matches!(
         bench.receive(1, ack(1, false)),
         Err(ClientError::Unexpected { .. })
-    ));
+    );
     let mut bench = PublisherFixture::new(plan(confirms(1)));
-    assert!(matches!(
+    assert_matches!(
         bench.receive(1, ack(1, false)),
         Err(ClientError::Confirm(_))
-    ));
+    );
 }
 
 #[test]

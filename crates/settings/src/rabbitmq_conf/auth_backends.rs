@@ -123,7 +123,7 @@ fn choose(conf: &Translation<'_>, prefix: &str, role: Role) -> Option<Choice> {
 }
 
 fn short_name(name: &str) -> &str {
-    name.strip_prefix("rabbit_auth_backend_").unwrap_or(name)
+    name.trim_prefix("rabbit_auth_backend_")
 }
 
 fn usable_backend(

@@ -113,7 +113,7 @@ impl<'a> Environment<'a> {
         let mut unknown = Vec::new();
         let is_bitnami = self.has_bitnami_login();
         for (name, value) in self.0 {
-            let plain = name.strip_suffix("_FILE").unwrap_or(name);
+            let plain = name.trim_suffix("_FILE");
             let key = match plain {
                 "RABBITMQ_NODENAME" => "node.name",
                 "RABBITMQ_NODE_IP_ADDRESS" | "RABBITMQ_NODE_PORT" => AMQP,

@@ -220,8 +220,7 @@ fn matching_files(pattern: &Path) -> Result<Vec<PathBuf>, String> {
 fn name_matches(wildcard: &str, name: &str) -> bool {
     let mut parts = wildcard.split('*');
     let (first, last) = (parts.next(), parts.next_back());
-    name.strip_prefix(first.unwrap_or_default())
-        .and_then(|rest| rest.strip_suffix(last.unwrap_or_default()))
+    name.strip_circumfix(first.unwrap_or_default(), last.unwrap_or_default())
         .and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1)))
         .is_some()
 }

@@ -47,7 +47,7 @@ pub(super) fn size(value: &str) -> Converted {
     let unit = value.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     let number = &value[..value.len() - unit.len()];
     let unit = unit.trim().to_ascii_lowercase();
-    let unit = match unit.strip_suffix('b').unwrap_or(&unit) {
+    let unit = match unit.trim_suffix('b') {
         _ if number.is_empty() => return Err(EXPECTED),
         "" => "B",
         "k" => "kB",

@@ -36,7 +36,7 @@ impl FromStr for Listen {
         if is_off(text) {
             return Ok(Self::Off);
         }
-        let port_text = text.strip_prefix(':').unwrap_or(text);
+        let port_text = text.trim_prefix(':');
         if port_text.bytes().all(|b| b.is_ascii_digit()) {
             return port(port_text)
                 .map(Self::AllInterfaces)

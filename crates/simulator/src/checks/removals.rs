@@ -511,5 +511,5 @@ impl<'a> Subject<'a> {
 }
 
 pub(super) fn require(condition: bool, otherwise: &'static str) -> Result<(), &'static str> {
-    condition.then_some(()).ok_or(otherwise)
+    condition.ok_or(otherwise)
 }

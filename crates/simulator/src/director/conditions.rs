@@ -58,9 +58,9 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             let messages = replica_on(cluster, machine, queue)?.messages;
             require("the number of messages", messages, count)
         }
-        Condition::Failover => has_election_since_fault()
-            .then_some(())
-            .ok_or_else(|| "no leader has been elected".to_owned()),
+        Condition::Failover => {
+            has_election_since_fault().ok_or_else(|| "no leader has been elected".to_owned())
+        }
         Condition::Follows(machine, leader) => {
             let seen = group_on(cluster, machine)?.leader;
             require("the leader", seen, Some(cluster.number_of(leader)))
@@ -72,7 +72,6 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
         Condition::Behind(machine) => {
             let replica = replica_on(cluster, machine, queue)?;
             (replica.applied_index > 0 && !replica.is_voter)
-                .then_some(())
                 .ok_or_else(|| format!("the member reports {replica:?}"))
         }
         Condition::JournalWithinCap(machine) => {
@@ -82,9 +81,7 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
                 .plan
                 .settings_of(cluster.number_of(machine))
                 .journal_cap_bytes();
-            (journal.bytes <= cap)
-                .then_some(())
-                .ok_or_else(|| format!("the journal has {} bytes", journal.bytes))
+            (journal.bytes <= cap).ok_or_else(|| format!("the journal has {} bytes", journal.bytes))
         }
         Condition::WriteFailed(machine) => require(
             "the wait for a write to fail",
@@ -100,19 +97,17 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             let alarms = cluster.query_machine(machine, |broker| async move { broker.alarms() })?;
             require("the disk alarm", alarms.disk, is_raised)
         }
-        Condition::CutOff(machine) => is_cut_off(cluster, machine)?
-            .then_some(())
-            .ok_or_else(|| "the node is not cut off".to_owned()),
-        Condition::NotCutOff(machine) => (!is_cut_off(cluster, machine)?)
-            .then_some(())
-            .ok_or_else(|| "the node is cut off".to_owned()),
+        Condition::CutOff(machine) => {
+            is_cut_off(cluster, machine)?.ok_or_else(|| "the node is not cut off".to_owned())
+        }
+        Condition::NotCutOff(machine) => {
+            (!is_cut_off(cluster, machine)?).ok_or_else(|| "the node is cut off".to_owned())
+        }
     }
 }
 
 fn require<T: PartialEq + Debug>(subject: &str, actual: T, expected: T) -> Result<(), String> {
-    (actual == expected)
-        .then_some(())
-        .ok_or_else(|| format!("{subject} is {actual:?}"))
+    (actual == expected).ok_or_else(|| format!("{subject} is {actual:?}"))
 }
 
 fn count_events(is_counted: impl Fn(&Event) -> bool) -> usize {

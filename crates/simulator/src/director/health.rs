@@ -21,9 +21,7 @@ const UNREAD_MAX: Duration = Duration::from_millis(2_500);
 pub(super) fn is_source_read(cluster: &Cluster) -> Result<(), Unmet> {
     let unread = cluster.network.unread_time(REMOTE_NODE);
     let text = || format!("a link has not read from its source for {unread:.1?}");
-    (unread <= UNREAD_MAX)
-        .then_some(())
-        .ok_or_else(|| (Check::WaitCount, text()))
+    (unread <= UNREAD_MAX).ok_or_else(|| (Check::WaitCount, text()))
 }
 
 /// Returns the status on which all nodes agree, if the cluster is ready for another fault.
@@ -120,5 +118,5 @@ pub(super) fn has_new_message(queue: Queue, step: Step, since: Duration) -> Resu
         })
     });
     let text = || not_live(format!("no new message of {} is {step:?}", queue.name()));
-    is_reached.then_some(()).ok_or_else(text)
+    is_reached.ok_or_else(text)
 }

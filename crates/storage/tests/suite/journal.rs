@@ -1,5 +1,6 @@
 //! The journal by itself: order, markers, torn tails and damage, failures, bounds.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -319,7 +320,7 @@ fn a_failed_sync_poisons_the_journal_and_nothing_is_reported_after_it() {
         "{refused:?}"
     );
     assert_eq!(journal.poisoned().unwrap().to_string(), why);
-    assert!(matches!(storage.shutdown(), Err(StorageError::Poisoned(_))));
+    assert_matches!(storage.shutdown(), Err(StorageError::Poisoned(_)));
     assert_eq!(sink.tags(), [1, 2]);
 }
 

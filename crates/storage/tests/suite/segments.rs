@@ -1,5 +1,6 @@
 //! Segments by themselves: what is appended is read back, found again, and goes when nothing in it lives.
 
+use std::assert_matches;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -421,10 +422,7 @@ fn a_strict_start_finds_damage_in_a_small_segment() {
         let in_last_body = bytes.len() - 20;
         bytes[in_last_body] ^= 1;
     });
-    assert!(matches!(
-        open_strictly(&disk),
-        Err(StorageError::Corrupt { .. })
-    ));
+    assert_matches!(open_strictly(&disk), Err(StorageError::Corrupt { .. }));
 }
 
 /// Damages the last item of a closed segment and the start of its footer, but not the trailer. The
@@ -445,10 +443,7 @@ fn damage_across_a_footer(disk: &SimulatedDisk) -> Vec<(u64, Location)> {
 fn a_strict_start_does_not_take_damage_before_a_trailer_for_a_torn_write() {
     let disk = SimulatedDisk::default();
     damage_across_a_footer(&disk);
-    assert!(matches!(
-        open_strictly(&disk),
-        Err(StorageError::Corrupt { .. })
-    ));
+    assert_matches!(open_strictly(&disk), Err(StorageError::Corrupt { .. }));
 }
 
 #[test]
@@ -516,7 +511,7 @@ fn a_strict_start_keeps_and_lists_small_segments_that_the_manifest_lacks() {
     disk.damage(&segment_names(&disk)[0], |bytes| {
         bytes.truncate(first_item_end)
     });
-    assert!(matches!(open_strictly(&disk), Err(StorageError::Lost(_))));
+    assert_matches!(open_strictly(&disk), Err(StorageError::Lost(_)));
 }
 
 #[test]

@@ -423,6 +423,7 @@ impl Source<Endpoints> for EndpointSource {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::AtomicUsize;
 
     use base64::prelude::BASE64_STANDARD;
@@ -488,7 +489,7 @@ mod tests {
             issuer: Some("https://other.example"),
         };
         let refused = login().redeem(grant).await.err();
-        assert!(matches!(refused, Some(BrowserLoginError::Refused(_))));
+        assert_matches!(refused, Some(BrowserLoginError::Refused(_)));
     }
 
     #[tokio::test]
@@ -525,8 +526,8 @@ mod tests {
         let tokens = read_tokens(200, br#"{"access_token": "t", "expires_in": "60"}"#);
         assert!(tokens.is_ok_and(|tokens| tokens.expires_in == Some(60)));
         let refused = read_tokens(400, br#"{"error": "invalid_grant"}"#).err();
-        assert!(matches!(refused, Some(BrowserLoginError::Refused(_))));
+        assert_matches!(refused, Some(BrowserLoginError::Refused(_)));
         let down = read_tokens(502, b"<html>").err();
-        assert!(matches!(down, Some(BrowserLoginError::Unavailable(_))));
+        assert_matches!(down, Some(BrowserLoginError::Unavailable(_)));
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of the whole back end, with static keys and tokens that are signed here.
 
+use std::assert_matches;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use broker_core::grants::AccessRequest;
@@ -213,7 +215,7 @@ async fn wrong_claims_are_refused() {
     }
     for expiry in [json!(NOW), json!(-1)] {
         let expired = setup.verify(&setup.token(&json!({"exp": expiry}))).await;
-        assert!(matches!(expired, Err(BackendError::Expired(_))));
+        assert_matches!(expired, Err(BackendError::Expired(_)));
     }
     for changes in [
         json!({"aud": "other mq"}),

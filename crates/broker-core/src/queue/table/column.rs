@@ -15,7 +15,7 @@ pub(super) fn encode(values: &[u64], out: &mut Vec<u8>) {
         (least, greatest) = (least.min(run[0]), greatest.max(run[0]));
         run_bytes += varint_len(run[0]) + 1;
     }
-    let width = u64::BITS - greatest.saturating_sub(least).leading_zeros();
+    let width = greatest.saturating_sub(least).bit_width();
     let offset_bytes = varint_len(least) + (values.len() * width as usize).div_ceil(8);
     put_varint(run_bytes.min(offset_bytes) as u64, out);
     if run_bytes < offset_bytes {

@@ -1,5 +1,6 @@
 //! A commit waits for a full queue as a whole, and then takes effect completely or not at all.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use amqp::Value;
@@ -86,7 +87,7 @@ async fn a_commit_beyond_the_whole_capacity_times_out_if_nobody_reads_the_queue(
     publish(&mut client, "small", 0, 3);
     assert!(!client.channel.tx_commit().await.unwrap());
     let refused = resume(&mut client).await;
-    assert!(matches!(refused, Err(Refusal::CommitTimedOut { .. })));
+    assert_matches!(refused, Err(Refusal::CommitTimedOut { .. }));
     assert_eq!((length(&broker, "small"), length(&broker, "free")), (0, 0));
 }
 

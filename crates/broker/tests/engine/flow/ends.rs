@@ -1,5 +1,6 @@
 //! Nothing is held for ever: what waits too long, or finds no room to wait, is refused.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use broker::{BrokerOptions, Signal};
@@ -89,10 +90,7 @@ async fn an_obedient_client_is_woken_before_it_is_refused() {
     client.confirmed(2).await;
     client.publish("", "q", "2");
     client.channel.end_turn();
-    assert!(matches!(
-        client.take_sent(2).await[1],
-        Sent::Nack { tag: 3, .. }
-    ));
+    assert_matches!(client.take_sent(2).await[1], Sent::Nack { tag: 3, .. });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,10 +172,7 @@ async fn an_alarm_blocks_for_as_long_as_it_lasts() {
         counts.messages() == 4
     })
     .await;
-    assert!(matches!(
-        clock.take_sent(1).await[0],
-        Sent::Nack { tag: 3, .. }
-    ));
+    assert_matches!(clock.take_sent(1).await[0], Sent::Nack { tag: 3, .. });
     assert_eq!(broker.flow_counts().timed_out, 1);
 }
 

@@ -107,8 +107,8 @@ impl Queue {
     pub(super) fn from_json(json: &Value) -> Self {
         // rabbitmq: a list without statistics can have the name of the type's Erlang module
         let kind = string(json, "type");
-        let kind = kind.strip_prefix("rabbit_").unwrap_or(kind);
-        let kind = kind.strip_suffix("_queue").unwrap_or(kind);
+        let kind = kind.trim_prefix("rabbit_");
+        let kind = kind.trim_suffix("_queue");
         let excluded = if json["exclusive"] == true || json["owner_pid_details"].is_object() {
             Some(Exclusion::Exclusive)
         } else if json["auto_delete"] == true {

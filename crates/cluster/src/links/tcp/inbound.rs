@@ -217,6 +217,8 @@ fn next_frame(buffer: &mut BytesMut, pieces: &mut Pieces) -> Result<Option<Bytes
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use bytes::BufMut;
 
     use super::*;
@@ -271,6 +273,6 @@ mod tests {
         let length = MORE_PIECES | FRAME_BYTES_MAX as u32;
         buffer.put_slice(&checksum::frame_prefix(length, []));
         let read = next_frame(&mut buffer, &mut pieces);
-        assert!(matches!(read, Err(LinkError::NotANode)));
+        assert_matches!(read, Err(LinkError::NotANode));
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of parsing and validating the workload flags.
 
+use std::assert_matches;
+
 use clap::Parser;
 
 use super::*;
@@ -117,10 +119,10 @@ fn ill_formed_values_are_refused_with_the_flags_name() {
 
 #[test]
 fn held_messages_need_acks_and_enough_prefetch() {
-    assert!(matches!(
+    assert_matches!(
         error("--lag 1000"),
         OptionError::LagBeyondPrefetch { lag: 1_000, .. }
-    ));
+    );
     assert_eq!(
         error("--lag 10 --ack-every 0 --prefetch 0"),
         OptionError::HeldWithoutAcks
@@ -150,5 +152,5 @@ fn variations_that_cannot_be_routed_or_sent_are_refused() {
     );
     let key = "k".repeat(240);
     let flags = format!("--exchange x --exchange-type topic --vary key --routing-key {key}");
-    assert!(matches!(error(&flags), OptionError::NameTooLong(_)));
+    assert_matches!(error(&flags), OptionError::NameTooLong(_));
 }

@@ -11,10 +11,7 @@ pub(super) fn with_tables(page: &str) -> String {
     let mut lines = page.lines().peekable();
     while let Some(line) = lines.next() {
         text += &format!("{line}\n");
-        let Some(name) = line
-            .strip_prefix(MARKER)
-            .and_then(|rest| rest.strip_suffix(" -->"))
-        else {
+        let Some(name) = line.strip_circumfix(MARKER, " -->") else {
             continue;
         };
         while lines.next_if(|line| line.starts_with('|')).is_some() {}
