@@ -46,7 +46,7 @@ const MODULE_ORDERS: &[(&str, &str)] = &[
     ),
     (
         "cluster",
-        "disk raft solo links commit_delay commit staging countdown machine group",
+        "disk raft solo links commit_delay commit staging countdown format_error machine group",
     ),
     (
         "management",
