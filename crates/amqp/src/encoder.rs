@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use amq_protocol::protocol::{AMQPClass, gen_class};
+use amq_protocol::protocol::AMQPClass;
 
 use crate::basic::{
     BasicAck, BasicDeliver, BasicGetOk, BasicNack, BasicPublish, BasicReject, BasicReturn,
@@ -18,6 +18,7 @@ use crate::content_header::BASIC_CLASS_ID;
 use crate::frame::{FRAME_END, FRAME_ENVELOPE_BYTES, FRAME_HEADER_BYTES, FrameKind};
 use crate::layout::Layout;
 use crate::method::METHOD_IDS_BYTES;
+use crate::method_payload;
 use crate::properties::Properties;
 use crate::value::Table;
 use crate::wire::{put_length_prefixed, put_short_string};
@@ -302,16 +303,16 @@ pub fn encode_reject(out: &mut Vec<u8>, channel: u16, reject: BasicReject) {
     );
 }
 
-/// Appends any method. Its table field, if it has one, is encoded by `amq-protocol`. To send a
-/// [`Table`], use [`encode_method_with_table`].
+/// Appends any method. Its table field, if it has one, must be empty. To send a [`Table`], use
+/// [`encode_method_with_table`].
 pub fn encode_method(out: &mut Vec<u8>, channel: u16, call: &AMQPClass) {
-    put_method_frame(out, channel, &encode_payload(call));
+    put_method_frame(out, channel, &method_payload::encode(call));
 }
 
 /// Appends a method with `table` in place of its own table field, which must be empty. If the
 /// method has no table field, `table` is ignored.
 pub fn encode_method_with_table(out: &mut Vec<u8>, channel: u16, call: &AMQPClass, table: &Table) {
-    let bare = encode_payload(call);
+    let bare = method_payload::encode(call);
     match table_range(&bare) {
         Some(on_splice) => {
             let (before, rest) = bare.split_at(METHOD_IDS_BYTES + on_splice.start);
@@ -323,13 +324,6 @@ pub fn encode_method_with_table(out: &mut Vec<u8>, channel: u16, call: &AMQPClas
         }
         None => put_method_frame(out, channel, &bare),
     }
-}
-
-fn encode_payload(call: &AMQPClass) -> Vec<u8> {
-    gen_class(call)(Vec::new().into())
-        .expect("writing to memory cannot fail")
-        .into_inner()
-        .0
 }
 
 fn table_range(payload: &[u8]) -> Option<Range<usize>> {

@@ -132,7 +132,7 @@ impl Layout {
 }
 
 impl FieldType {
-    fn read<'a>(self, reader: &mut Reader<'a>) -> Option<&'a [u8]> {
+    pub(crate) fn read<'a>(self, reader: &mut Reader<'a>) -> Option<&'a [u8]> {
         match self {
             Self::Octet => reader.take(1),
             Self::Short => reader.take(2),

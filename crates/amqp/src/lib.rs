@@ -23,6 +23,7 @@ mod erlang_notation;
 mod frame;
 mod layout;
 mod method;
+mod method_payload;
 mod properties;
 mod reply_code;
 mod strings;

@@ -30,6 +30,15 @@ fn cancel_ok_repeats_the_tag() {
     });
 }
 
+#[test]
+fn a_tag_may_contain_nul() {
+    conformance(|ctx| {
+        let (channel, queue) = filled(ctx, "classic", &[]);
+        channel.consume(&ConsumerSpec::of(&queue).tag("a\0b"));
+        assert_eq!(channel.call(&basic_cancel("a\0b")).text(0), "a\0b");
+    });
+}
+
 // amqp 1.8.3.5: an unknown consumer tag
 #[test]
 fn cancelling_an_unknown_tag_succeeds() {

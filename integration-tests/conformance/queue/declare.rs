@@ -169,6 +169,19 @@ fn a_name_may_be_any_utf_8() {
     });
 }
 
+#[test]
+fn a_name_may_contain_nul() {
+    conformance(|ctx| {
+        let channel = ctx.channel();
+        let name = ctx.name("a\0b");
+        assert_eq!(channel.declare(&QueueSpec::durable(&name)).name, name);
+        channel.call(&queue_delete(&name));
+        let close = channel.refused(&basic_get(&name, false));
+        let text = format!("NOT_FOUND - no queue '{name}' in vhost '/'");
+        assert_eq!(close, Close::channel(404, text, "basic.get"));
+    });
+}
+
 /// The reply text for access to another connection's exclusive queue.
 fn locked(name: &str) -> String {
     format!(

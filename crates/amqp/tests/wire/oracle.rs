@@ -14,6 +14,9 @@ use proptest::prelude::*;
 use crate::checks;
 use crate::strategies::plain_table;
 
+/// `amq-protocol` writes no short string that contains NUL.
+const TEXT: &str = r"[^\x00]{0,60}";
+
 fn short(text: &str) -> TheirShortString {
     TheirShortString::try_new(text).expect("a short text")
 }
@@ -77,7 +80,7 @@ fn check_method(ours: &Method<'_>, theirs: basic::AMQPMethod) {
 
 proptest! {
     #[test]
-    fn publish_agrees(exchange in ".{0,60}", key in ".{0,60}", mandatory: bool, immediate: bool) {
+    fn publish_agrees(exchange in TEXT, key in TEXT, mandatory: bool, immediate: bool) {
         let (exchange, routing_key) = (exchange.as_str(), key.as_str());
         let ours = BasicPublish { exchange, routing_key, mandatory, immediate };
         let (exchange, routing_key) = (short(exchange), short(routing_key));
@@ -87,8 +90,8 @@ proptest! {
 
     #[test]
     fn deliver_agrees(
-        tag in ".{0,60}", delivery_tag: u64, redelivered: bool, exchange in ".{0,60}",
-        key in ".{0,60}",
+        tag in TEXT, delivery_tag: u64, redelivered: bool, exchange in TEXT,
+        key in TEXT,
     ) {
         let ours = BasicDeliver {
             consumer_tag: tag.as_str(),
@@ -109,7 +112,7 @@ proptest! {
 
     #[test]
     fn get_ok_agrees(
-        delivery_tag: u64, redelivered: bool, exchange in ".{0,60}", key in ".{0,60}",
+        delivery_tag: u64, redelivered: bool, exchange in TEXT, key in TEXT,
         message_count: u32,
     ) {
         let ours = BasicGetOk {
@@ -131,7 +134,7 @@ proptest! {
 
     #[test]
     fn return_agrees(
-        reply_code: u16, text in ".{0,60}", exchange in ".{0,60}", key in ".{0,60}",
+        reply_code: u16, text in TEXT, exchange in TEXT, key in TEXT,
     ) {
         let ours = BasicReturn {
             reply_code,
@@ -169,7 +172,7 @@ proptest! {
         body_size: u64,
         headers in proptest::option::of(plain_table()),
         numbers in (any::<Option<u8>>(), any::<Option<u8>>(), any::<Option<u64>>()),
-        texts in proptest::collection::vec(proptest::option::of(".{0,30}"), 10),
+        texts in proptest::collection::vec(proptest::option::of(r"[^\x00]{0,30}"), 10),
     ) {
         let (mode, priority, timestamp) = numbers;
         let theirs = their_properties(headers.as_ref(), (mode, priority, timestamp), &texts);
