@@ -4,11 +4,11 @@
 //! interprets the bodies.
 
 mod error;
+mod proxy;
 mod tls_config;
 mod tls_connector;
 
 use std::io::{self, BufRead, BufReader, Read};
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use serde_json::Value;
 use ureq::http::{HeaderValue, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
-use ureq::{Agent, Body, Proxy, http};
+use ureq::{Agent, Body, http};
 
 use crate::REASON_HEADER;
 use crate::operator_key::{
@@ -111,9 +111,7 @@ impl Client {
                 "invalid URL '{url}': it must begin with http:// or https://"
             )));
         }
-        // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
-        let is_local = url.parse().is_ok_and(|url| is_loopback_url(&url));
-        let proxy = Proxy::try_from_env().filter(|_| !is_local);
+        let proxy = url.parse().ok().and_then(|url| proxy::from_env(&url));
         let config = Agent::config_builder()
             .proxy(proxy)
             .timeout_global(options.timeout)
@@ -429,43 +427,11 @@ impl Client {
     }
 }
 
-/// Returns whether the URL names a loopback address, or the unspecified address, which also reaches
-/// the local host.
-fn is_loopback_url(url: &Uri) -> bool {
-    let host = url.host().unwrap_or_default().to_ascii_lowercase();
-    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
-        // rfc 6761, section 6.3
-        Err(_) => host.trim_end_matches('.').rsplit('.').next() == Some("localhost"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::assert_matches;
 
     use super::*;
-
-    #[test]
-    fn every_form_of_a_loopback_address_is_recognised() {
-        let is_local = |host: &str| is_loopback_url(&format!("http://{host}:1").parse().unwrap());
-        let local = [
-            "127.0.0.1",
-            "127.1.2.3",
-            "[::1]",
-            "[::ffff:127.0.0.1]",
-            "[::]",
-            "0.0.0.0",
-            "LocalHost",
-            "mq.localhost.",
-        ];
-        for host in local {
-            assert!(is_local(host), "{host}");
-        }
-        for host in ["192.0.2.1", "localhost.example", "notlocalhost"] {
-            assert!(!is_local(host), "{host}");
-        }
-    }
 
     #[test]
     fn an_address_without_a_scheme_is_refused() {

@@ -1,7 +1,7 @@
 //! `sluicectl` on the broker's own machine: the operator key, and proxies in the environment.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 
 use crate::support::{RunOutput, TestServer};
@@ -107,4 +107,28 @@ fn loopback_requests_bypass_every_proxy() {
     }
     proxy.set_nonblocking(true).expect("a socket");
     assert!(proxy.accept().is_err(), "the proxy was contacted");
+}
+
+#[test]
+fn a_proxy_is_asked_for_a_tunnel_even_for_plain_http() {
+    let server = TestServer::start();
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = proxy.local_addr().expect("an address");
+    let asked = std::thread::spawn(move || {
+        let (socket, _) = proxy.accept().expect("a connection");
+        let lines = BufReader::new(socket).lines().map_while(Result::ok);
+        Vec::from_iter(lines.take_while(|line| !line.is_empty()))
+    });
+    let mut command = server.command();
+    command
+        .env("ALL_PROXY", format!("http://user:p%40ss@{address}"))
+        .env("NO_PROXY", "")
+        .env("SLUICECTL_URL", "http://broker.invalid:15672")
+        .args(["list", "queues"]);
+    command.output().expect("the program");
+    // Ends the thread's wait if the program did not connect.
+    drop(TcpStream::connect(address));
+    let head = asked.join().expect("a request").join("\n");
+    assert!(head.starts_with("CONNECT broker.invalid:15672 "), "{head}");
+    assert!(head.contains("Basic dXNlcjpwQHNz"), "{head}");
 }
