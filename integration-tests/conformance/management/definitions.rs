@@ -213,10 +213,12 @@ fn an_export_that_has_not_changed_is_not_sent_again() {
 #[test]
 fn an_export_can_be_downloaded_as_a_file() {
     conformance_in_vhost(|vhost| {
-        let path = format!("{}?download=all.json", vhost.path("definitions", ""));
-        let answer = vhost.http.send("GET", &path, None);
-        let disposition = answer.header("content-disposition");
-        assert_eq!(disposition, Some("attachment; filename=all.json"));
+        for (encoded, name) in [("all.json", "all.json"), ("%C3%BC.json", "ü.json")] {
+            let path = format!("{}?download={encoded}", vhost.path("definitions", ""));
+            let answer = vhost.http.send("GET", &path, None);
+            let expected = format!("attachment; filename={name}");
+            assert_eq!(answer.header("content-disposition"), Some(&*expected));
+        }
     });
 }
 

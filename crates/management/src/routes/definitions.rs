@@ -202,7 +202,8 @@ fn export_response(
     response.headers_mut().insert(header::ETAG, tag);
     let file = query.get("download").filter(|name| !name.is_empty());
     if let Some(file) = file
-        && let Ok(disposition) = HeaderValue::try_from(format!("attachment; filename={file}"))
+        && let Ok(disposition) =
+            HeaderValue::from_bytes(format!("attachment; filename={file}").as_bytes())
     {
         response
             .headers_mut()

@@ -1,8 +1,8 @@
 //! Serves the web UI from files embedded in the program. The UI gets its data from the HTTP API.
 
 use axum::Router;
-use axum::http::header;
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
 
 use crate::http::methods::get;
 use crate::state::Api;
@@ -101,9 +101,15 @@ const FILES: &[(&str, &str, &str)] = files![
 /// Returns the routes of the UI, which the caller nests under `prefix`. The start page loads its
 /// files by relative URLs, so with a prefix it redirects to `index.html` inside that directory.
 pub(super) fn paths(prefix: &str) -> Router<Api> {
-    let redirect = (!prefix.is_empty()).then(|| format!("/{prefix}/index.html"));
+    // Only this constructor accepts a prefix that is not ASCII.
+    let start = HeaderValue::from_bytes(format!("/{prefix}/index.html").as_bytes());
+    let redirect = start.ok().filter(|_| !prefix.is_empty());
     let front_page = async move || match redirect {
-        Some(address) => Redirect::temporary(&address).into_response(),
+        Some(address) => (
+            StatusCode::TEMPORARY_REDIRECT,
+            [(header::LOCATION, address)],
+        )
+            .into_response(),
         None => page(HTML, INDEX),
     };
     let router = Router::new().route("/", get(front_page).into_router());
