@@ -39,11 +39,12 @@ fn encode_with_nul(mut call: AMQPClass) -> Vec<u8> {
     for field in fields {
         let rest = reader.rest();
         field.read(&mut reader);
+        let (bytes, _) = rest.split_at(rest.len() - reader.rest().len());
         match field {
             FieldType::ShortString if let Some(text) = texts.next() => {
                 put_short_string(&mut payload, text.as_str().as_bytes());
             }
-            _ => payload.extend_from_slice(&rest[..rest.len() - reader.rest().len()]),
+            _ => payload.extend_from_slice(bytes),
         }
     }
     payload
