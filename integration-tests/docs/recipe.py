@@ -86,6 +86,8 @@ class Recipe:
         self.environment |= GIT_ENVIRONMENT | {
             "PATH": os.pathsep.join([str(launcher.parent), str(BINARIES), ENVIRONMENT["PATH"]]),
             "XDG_CONFIG_HOME": str(directory),
+            # The recipes' README mentions this warning of pika, and their outputs leave it out.
+            "PYTHONWARNINGS": "ignore:BlockingConnection is deprecated:DeprecationWarning",
         }
 
     def run(self, keyword: str) -> str:
