@@ -313,12 +313,11 @@ pub(in crate::replication) fn chunk_of(
         }
     }
     messages.extend(SnapshotMessage::of_work_records(queue, records));
-    Ok((
-        postcard::to_vec(&messages)
-            .map_err(FormatError::from)?
-            .into(),
-        last,
-    ))
+    Ok((encode_chunk(&messages)?, last))
+}
+
+pub(super) fn encode_chunk(messages: &[SnapshotMessage]) -> Result<Bytes, FormatError> {
+    Ok(postcard::to_vec(messages)?.into())
 }
 
 /// A message whose bytes are not loaded yet.

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use broker_core::metadata::GroupId;
 use bytes::Bytes;
-use cluster::{FormatError, NodeId};
+use cluster::NodeId;
 
 use super::Snapshots;
 use super::own_copies::OwnCopy;
-use super::send::{CHUNK_BYTES, ListedMessage, SnapshotError, SnapshotMessage, load_message};
+use super::send::{
+    CHUNK_BYTES, ListedMessage, SnapshotError, SnapshotMessage, encode_chunk, load_message,
+};
 use crate::queue::Queue;
 use crate::replication::replica_call::call_other_member;
 use crate::replication::replica_call::{ReplicaCall, ReplicaResponse};
@@ -65,7 +67,7 @@ impl<'a> ChunkWriter<'a> {
         self.ready_bytes = 0;
         for piece in self.pieces.drain(..) {
             if bytes >= CHUNK_BYTES {
-                if !(self.send)(postcard::to_vec(&chunk).map_err(FormatError::from)?.into()) {
+                if !(self.send)(encode_chunk(&chunk)?) {
                     return Ok(false);
                 }
                 (chunk, bytes) = (Vec::new(), 0);
@@ -88,9 +90,7 @@ impl<'a> ChunkWriter<'a> {
             bytes += message.as_ref().map_or(0, |message| message.blob.len());
             chunk.extend(message);
         }
-        Ok((self.send)(
-            postcard::to_vec(&chunk).map_err(FormatError::from)?.into(),
-        ))
+        Ok((self.send)(encode_chunk(&chunk)?))
     }
 
     /// Returns what the receiver has of each listed message.
