@@ -2,6 +2,7 @@
 
 use amq_protocol::frame::{AMQPContentHeader, AMQPFrame, WriteContext, gen_frame, parse_frame};
 use amq_protocol::protocol::{AMQPClass, BasicProperties, basic};
+use amq_protocol::types::generation::{GenError, INVALID_VALUE};
 use amq_protocol::types::{
     AMQPValue, DecimalValue, FieldArray, FieldTable, ShortString as TheirShortString,
 };
@@ -13,9 +14,6 @@ use proptest::prelude::*;
 
 use crate::checks;
 use crate::strategies::plain_table;
-
-/// `amq-protocol` writes no short string that contains NUL.
-const TEXT: &str = r"[^\x00]{0,60}";
 
 fn short(text: &str) -> TheirShortString {
     TheirShortString::try_new(text).expect("a short text")
@@ -67,10 +65,16 @@ fn their_bytes(frame: &AMQPFrame) -> Vec<u8> {
 /// What we encode they read as `theirs`; what they encode from it we read as `ours`.
 fn check_method(ours: &Method<'_>, theirs: basic::AMQPMethod) {
     let encoded = checks::encode(ours);
-    let theirs = AMQPFrame::Method(1, AMQPClass::Basic(theirs));
+    let call = AMQPClass::Basic(theirs);
+    let theirs = AMQPFrame::Method(1, call.clone());
     let (_, read_by_them) = parse_frame(encoded.as_slice()).expect("they read it");
     assert_eq!(read_by_them, theirs);
-    let bytes = their_bytes(&theirs);
+    let mut bytes = Vec::new();
+    match gen_frame(&theirs)(WriteContext::from(Vec::new())) {
+        // They write no short string that contains NUL, so `encode_method` adds those.
+        Err(GenError::CustomError(INVALID_VALUE)) => amqp::encode_method(&mut bytes, 1, &call),
+        written => bytes = written.expect("encodes").into_inner().0,
+    }
     let (frame, _) = FrameDecoder::new(0)
         .next(&bytes)
         .expect("no fault")
@@ -80,7 +84,7 @@ fn check_method(ours: &Method<'_>, theirs: basic::AMQPMethod) {
 
 proptest! {
     #[test]
-    fn publish_agrees(exchange in TEXT, key in TEXT, mandatory: bool, immediate: bool) {
+    fn publish_agrees(exchange in ".{0,60}", key in ".{0,60}", mandatory: bool, immediate: bool) {
         let (exchange, routing_key) = (exchange.as_str(), key.as_str());
         let ours = BasicPublish { exchange, routing_key, mandatory, immediate };
         let (exchange, routing_key) = (short(exchange), short(routing_key));
@@ -90,8 +94,8 @@ proptest! {
 
     #[test]
     fn deliver_agrees(
-        tag in TEXT, delivery_tag: u64, redelivered: bool, exchange in TEXT,
-        key in TEXT,
+        tag in ".{0,60}", delivery_tag: u64, redelivered: bool, exchange in ".{0,60}",
+        key in ".{0,60}",
     ) {
         let ours = BasicDeliver {
             consumer_tag: tag.as_str(),
@@ -112,7 +116,7 @@ proptest! {
 
     #[test]
     fn get_ok_agrees(
-        delivery_tag: u64, redelivered: bool, exchange in TEXT, key in TEXT,
+        delivery_tag: u64, redelivered: bool, exchange in ".{0,60}", key in ".{0,60}",
         message_count: u32,
     ) {
         let ours = BasicGetOk {
@@ -134,7 +138,7 @@ proptest! {
 
     #[test]
     fn return_agrees(
-        reply_code: u16, text in TEXT, exchange in TEXT, key in TEXT,
+        reply_code: u16, text in ".{0,60}", exchange in ".{0,60}", key in ".{0,60}",
     ) {
         let ours = BasicReturn {
             reply_code,
