@@ -27,6 +27,8 @@ pub enum Feature {
     /// that tighten a work queue's arguments, policy files that adopt objects, additive policies,
     /// changes of a queue's arguments, and sealed queues.
     DeliveryControls,
+    /// Since 0.6.0: links between nodes are always encrypted.
+    SafeDefaults,
 }
 
 impl Metadata {
@@ -68,6 +70,7 @@ impl Metadata {
             (!self.has_upgraded_rules()).then_some(MetadataChange::UpgradeRules),
             enable(Feature::MessageAccounting),
             enable(Feature::DeliveryControls),
+            enable(Feature::SafeDefaults),
         ];
         changes.into_iter().flatten().collect()
     }

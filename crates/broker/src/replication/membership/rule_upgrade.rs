@@ -73,11 +73,15 @@ impl Membership {
             let mut others = self.local.other_nodes().into_iter();
             others.any(|node| self.local.links.accepts_older_releases(node))
         };
-        for feature in [Feature::MessageAccounting, Feature::DeliveryControls] {
+        for feature in [
+            Feature::MessageAccounting,
+            Feature::DeliveryControls,
+            Feature::SafeDefaults,
+        ] {
             if !self.has_feature( feature)
                 && self.local.has_linked_with_all()
-                // Release 0.4.0 does not know this one.
-                && (feature != Feature::DeliveryControls || !has_previous_release())
+                // Release 0.5.0 does not know this one.
+                && (feature != Feature::SafeDefaults || !has_previous_release())
                 && self.group_conflicts().is_empty()
                 && let Err(refusal) = self.lease.commit(&MetadataChange::EnableFeature { feature })
                     .await
