@@ -205,9 +205,21 @@ fn silent_connections_do_not_take_the_http_port() {
 #[test]
 fn data_files_are_not_world_readable() {
     let launcher = ["sh", "-c", "umask 0 && exec \"$0\" \"$@\""];
-    let broker = BrokerProcess::start_with_launcher(&launcher, &[], &[]);
-    for (name, mode) in [("journal", 0o750), ("checkpoints", 0o640)] {
-        let found = std::fs::metadata(broker.data_dir().join(name)).expect("It exists.");
-        assert_eq!(found.permissions().mode() & 0o777, mode, "{name}");
+    let mut broker = BrokerProcess::start_with_launcher(&launcher, &[], &[]);
+    let modes = [
+        ("journal", 0o750),
+        ("segments", 0o750),
+        ("checkpoints", 0o640),
+    ];
+    for _ in ["new", "copied with a wider mode"] {
+        broker.terminate();
+        for (name, mode) in modes {
+            let path = broker.data_dir().join(name);
+            let found = std::fs::metadata(&path).expect("It exists.");
+            assert_eq!(found.permissions().mode() & 0o777, mode, "{name}");
+            let wider = std::fs::Permissions::from_mode(mode | 0o005);
+            std::fs::set_permissions(&path, wider).expect("The test owns it.");
+        }
+        broker.restart();
     }
 }

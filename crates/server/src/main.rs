@@ -14,6 +14,7 @@ mod check_config;
 mod check_data;
 mod config_warnings;
 mod convert_to_cluster;
+mod data_privacy;
 mod definitions_dry_run;
 mod descriptors;
 mod exec_as;

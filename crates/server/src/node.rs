@@ -221,6 +221,7 @@ async fn open(
         options.storage.journal_bytes_kept = 0;
     }
     let data_dir = options.data_dir.clone();
+    crate::data_privacy::make_private(&data_dir);
     let is_clustered = options.cluster.is_some();
     let opened = Broker::open_observed(options, startup).await;
     opened.map_err(|why| match why {
