@@ -612,9 +612,9 @@ cluster:
   previous_secret: ''
   # File that holds the second secret, instead of `previous_secret`. Scope: local.
   previous_secret_file: null
-  # Whether the links between nodes use TLS; the same on all nodes. Both ends present
-  # tls.certificate, which must be valid for the host in `nodes` and signed by one of
-  # tls.client_authorities. Scope: shared.
+  # Whether nodes also need certificates to link; the same on all nodes. Links are encrypted either
+  # way. Both ends present tls.certificate, which must be valid for the host in `nodes` and signed
+  # by one of tls.client_authorities. Scope: shared.
   tls: false
   # Members of each replica group, 1 to 9, and never more than there are nodes. Three survive the
   # loss of one node, five the loss of two. Other nodes reach the queues over the cluster links.

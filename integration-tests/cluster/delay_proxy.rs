@@ -1,5 +1,5 @@
 //! A TCP proxy that delays what it receives, for kernels that have no `netem`, and that can end its
-//! connections.
+//! connections and record their bytes.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -17,6 +17,7 @@ pub(crate) struct DelayProxy {
 struct Shared {
     delay_ms: AtomicU64,
     bytes: AtomicU64,
+    recorded: Mutex<Option<Vec<u8>>>,
     /// Both sockets of each connection. Only the forwarding threads keep them open.
     sockets: Mutex<Vec<Weak<TcpStream>>>,
 }
@@ -42,6 +43,12 @@ impl DelayProxy {
     /// Returns the bytes that have passed in both directions.
     pub(crate) fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes that have passed since the previous call. The first call starts the recording.
+    pub(crate) fn take_recorded(&self) -> Vec<u8> {
+        let mut recorded = self.shared.recorded.lock().expect("No holder panics.");
+        recorded.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Delays the bytes in each direction from now on.
@@ -78,6 +85,9 @@ fn forward(from: Arc<TcpStream>, to: Arc<TcpStream>, shared: Arc<Shared>) -> io:
         let mut buffer = vec![0; 1 << 16];
         while let Ok(len @ 1..) = from.as_ref().read(&mut buffer) {
             shared.bytes.fetch_add(len as u64, Ordering::Relaxed);
+            if let Some(recorded) = &mut *shared.recorded.lock().expect("No holder panics.") {
+                recorded.extend_from_slice(&buffer[..len]);
+            }
             let due =
                 Instant::now() + Duration::from_millis(shared.delay_ms.load(Ordering::Relaxed));
             if sender.send((due, buffer[..len].to_vec())).is_err() {

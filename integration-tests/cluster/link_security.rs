@@ -1,4 +1,4 @@
-//! Links between nodes accept only peers with the cluster secret, over TLS if it is enabled.
+//! Links between nodes are encrypted, and accept only peers with the cluster secret.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,6 +9,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
 
+use crate::delay_proxy::DelayProxy;
 use crate::local_cluster::{TestCluster, others};
 
 /// Files of an authority and of a certificate for this machine.
@@ -80,29 +81,71 @@ fn nodes_use_tls_and_refuse_other_peers() {
 }
 
 #[test]
+fn links_are_encrypted_without_any_setting() {
+    const QUEUE: &str = "a-private-queue";
+    const BODY: &str = "a-private-body";
+    let (mut cluster, proxies) = TestCluster::behind_proxies();
+    let recorded = || Vec::from_iter(proxies.iter().flat_map(DelayProxy::take_recorded));
+    recorded();
+    // The new links are recorded with their handshakes.
+    cluster.stop_and_start(3);
+    let channel = cluster.channel(2);
+    channel.confirm_select();
+    channel.declare(&QueueSpec::quorum(QUEUE));
+    assert!(channel.publish_confirmed(&Publication::to_queue(QUEUE, BODY)));
+    cluster.expect_equal_members([QUEUE.to_owned()].into_iter());
+    let traffic = String::from_utf8_lossy(&recorded()).into_owned();
+    assert!(traffic.contains("SLMQ"), "no handshake was recorded");
+    assert!(!traffic.contains("a-private-"));
+}
+
+#[test]
 fn a_node_with_another_secret_is_refused() {
-    let cluster = TestCluster::of_nodes(1, &[]);
-    let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
+    let mut cluster = TestCluster::start();
+    cluster.kill(3);
+    let options = [
+        "--set",
+        "cluster.secret=another secret than that of the others",
+    ];
+    let why = "cluster.secret is the same on every node";
+    cluster.node(3).expect_unready_start(None, &options, why);
+    expect_soon("the reason is logged", &true, || {
+        let log = cluster.node(1).stderr_tail();
+        log.contains("cluster.secret must be the same on every node")
+    });
+}
+
+/// Returns the oldest protocol version that a node offers in its hello.
+fn oldest_version(cluster: &TestCluster, node: u64) -> u16 {
+    let mut stream = TcpStream::connect(cluster.address(node)).expect("It listens.");
     // "SLMQ" · version min u16 · max u16 · node u64 · nonce 32
     let mut hello = [0; 48];
     stream.read_exact(&mut hello).expect("It greets.");
-    assert_eq!(&hello[..4], b"SLMQ");
-    // "SLMQ" · version u16 · node u64 · nonce 32 · proof 32, which is made with the secret.
-    let mut answer = b"SLMQ".to_vec();
-    answer.extend_from_slice(&hello[6..8]);
-    answer.extend_from_slice(&2u64.to_le_bytes());
-    answer.extend_from_slice(&[7; 64]);
-    stream.write_all(&answer).expect("It reads.");
+    u16::from_le_bytes([hello[4], hello[5]])
+}
+
+#[test]
+fn an_upgraded_cluster_never_accepts_a_plain_link_again() {
+    let mut cluster = TestCluster::start();
+    expect_soon("the oldest versions", &[18; 3], || {
+        [1, 2, 3].map(|node| oldest_version(&cluster, node))
+    });
+    cluster.kill(1);
+    cluster.restart(&[1]);
+    let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
+    stream.read_exact(&mut [0; 48]).expect("It greets.");
+    stream.write_all(b"SLMQ\x11\0").expect("It reads.");
     let mut end = Vec::new();
     stream
         .read_to_end(&mut end)
         .expect("The node closes the link.");
-    assert_eq!(end, b"", "an unauthenticated peer gets no proof");
-    let shown = || {
-        let log = cluster.node(1).stderr_tail();
-        log.contains("cluster.secret must be the same on every node")
-    };
-    expect_soon("the reason is logged", &true, shown);
+    assert_eq!(end, b"");
+    expect_soon("the reason is logged", &true, || {
+        cluster
+            .node(1)
+            .stderr_tail()
+            .contains("too old for this cluster")
+    });
 }
 
 /// Starts three nodes with the quorum queue `q`.

@@ -105,8 +105,8 @@ pub trait Transport: Send + Sync {
     fn has_linked(&self, to: NodeId) -> bool {
         self.is_up(to)
     }
-    /// Returns whether the node, at the last handshake, also accepted a release that this one refuses.
-    /// It can then pass a log on to a node of that release.
+    /// Returns whether the node, at the last handshake, ran the previous release. That accepts a release
+    /// which this one refuses, and can pass a log on to a node of that release.
     fn accepts_older_releases(&self, to: NodeId) -> bool {
         let _ = to;
         false

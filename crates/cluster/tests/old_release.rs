@@ -1,5 +1,5 @@
-//! A node of release 0.3.0 is refused with a warning that names the way to upgrade, whichever side
-//! dials. The test reads the log of the whole process, so this file has no other.
+//! A node of release 0.4.0 is refused with one warning that names the next step. The test reads the log
+//! of the whole process, so this file has no other.
 
 use std::error::Error;
 use std::fmt;
@@ -9,15 +9,14 @@ use cluster::{
     Links, NodeId, NodeIdentity, Secret, StoredIdentity, TcpNetwork, TcpOptions, TcpTransport,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
 const WAY: &str =
-    "upgrade it to 0.4.0 first, one release at a time, or stop all nodes and upgrade them together";
-const ATTEMPTS: usize = 20;
+    "too old for this cluster (cluster protocol 16); upgrade it to this node's release";
 
 /// Sends the level and the text of every event to a channel.
 struct Log(mpsc::UnboundedSender<(Level, String)>);
@@ -53,11 +52,10 @@ fn assert_one_warning(events: &[(Level, String)]) {
 }
 
 #[tokio::test]
-async fn an_old_release_is_refused_with_one_warning_per_direction() -> Result<(), Box<dyn Error>> {
+async fn an_old_release_is_refused_with_one_warning() -> Result<(), Box<dyn Error>> {
     let (sender, mut log) = mpsc::unbounded_channel();
     tracing::subscriber::set_global_default(Log(sender))?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?;
     let links = Links::new(NodeId(1));
     let options = TcpOptions {
         peers: Vec::new(),
@@ -67,20 +65,10 @@ async fn an_old_release_is_refused_with_one_warning_per_direction() -> Result<()
     };
     let transport = TcpTransport::start(&links, options);
 
-    // As the dialer, it reads the hello up to the node number and closes the connection.
-    let mut events = Vec::new();
-    for _ in 0..ATTEMPTS {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.read_exact(&mut [0; 16]).await?;
-        drop(stream);
-        events.extend(log.recv().await);
-    }
-    assert_one_warning(&events);
-
-    // As the acceptor, it offers the versions 14 and 15.
+    // It offers the versions 15 and 16.
     let old = TcpListener::bind("127.0.0.1:0").await?;
     transport.set_peer(NodeId(2), &old.local_addr()?.to_string());
-    let hello = [&b"SLMQ\x0e\0\x0f\0"[..], &2_u64.to_le_bytes(), &[0; 32]].concat();
+    let hello = [&b"SLMQ\x0f\0\x10\0"[..], &2_u64.to_le_bytes(), &[0; 32]].concat();
     for _ in 0..4 {
         let (mut stream, _) = old.accept().await?;
         stream.write_all(&hello).await?;

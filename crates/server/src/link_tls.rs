@@ -36,7 +36,7 @@ fn own_host(settings: &Settings) -> Option<String> {
 }
 
 impl LinkTls {
-    /// Reads the files. Returns `None` for a standalone node, and for links over plain TCP.
+    /// Reads the files. Returns `None` for a standalone node, and for links without certificates.
     pub(crate) fn load(settings: &Settings) -> Result<Option<Self>, TlsError> {
         let options = wiring::tls_options(settings).filter(|_| settings.cluster.tls);
         let Some((options, host)) = options.zip(own_host(settings)) else {

@@ -217,8 +217,7 @@ pub struct Cluster {
     pub previous_secret: Secret,
     /// The file from which a load reads `previous_secret`.
     pub previous_secret_file: Option<PathBuf>,
-    /// Whether the links between nodes use TLS, with the certificate and the CAs of the `tls`
-    /// section.
+    /// Whether the links between nodes use the certificate and the CAs of the `tls` section.
     pub tls: bool,
     /// The number of members of a replica group.
     pub group_size: u32,

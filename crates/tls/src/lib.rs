@@ -4,9 +4,11 @@
 //! - [`TlsAcceptor`] accepts clients and can reload those files at run time.
 //! - [`PeerCertificate`] exposes the names in a client's certificate.
 //! - [`MutualTls`] secures connections between nodes, on which both ends present a certificate.
+//! - [`connect_anonymous`] and [`accept_anonymous`] encrypt connections between nodes that have no certificates.
 //! - [`OutgoingTls`] secures connections to other services.
 
 mod acceptor;
+mod anonymous;
 mod asn1;
 mod certificate;
 mod credentials;
@@ -26,6 +28,7 @@ mod server_verifier;
 mod stream;
 
 pub use acceptor::{TlsAcceptor, TlsConnection};
+pub use anonymous::{SessionBinding, accept_anonymous, connect_anonymous};
 pub use certificate::{CertificateName, PeerCertificate, SanKind};
 pub use error::{TlsError, TlsFileError};
 pub use load::{ClientCertificates, NamedCertificate, TlsOptions, TlsVersion};

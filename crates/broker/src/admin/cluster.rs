@@ -128,10 +128,14 @@ impl Broker {
         replication.local.options.network.local_address()
     }
 
-    /// Returns whether the links between the nodes use TLS.
+    /// Returns whether the links between the nodes use TLS. Without certificates, that to a node of
+    /// release 0.5.0 does not.
     pub fn has_encrypted_links(&self) -> bool {
-        let replication = self.node().replication.as_ref();
-        replication.is_some_and(|replication| replication.local.options.network.is_encrypted())
+        self.node().replication.as_ref().is_some_and(|replication| {
+            let local = &replication.local;
+            let is_plain = |node: &NodeId| local.links.accepts_older_releases(*node);
+            local.options.network.is_encrypted() || !local.other_nodes().iter().any(is_plain)
+        })
     }
 
     /// Returns the replica group that holds users, policies and topology.

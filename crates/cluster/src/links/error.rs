@@ -7,19 +7,6 @@ use thiserror::Error;
 use super::identity::IdentityError;
 use crate::group::NodeId;
 
-/// How to continue with a node whose release is too old to link with this one.
-pub(super) const UPGRADE_PATH: &str =
-    "upgrade it to 0.4.0 first, one release at a time, or stop all nodes and upgrade them together";
-
-/// Returns the release whose newest protocol version is this unsupported one.
-fn old_release(version: u16) -> &'static str {
-    match version {
-        ..=9 => "0.1.0",
-        10..=14 => "0.2.0",
-        _ => "0.3.0",
-    }
-}
-
 /// Why a link could not be established.
 #[derive(Debug, Error)]
 pub enum LinkError {
@@ -54,29 +41,25 @@ pub enum LinkError {
     /// offered versions, was looking for another node, or is not a node.
     #[error("the peer closed the connection without answering the handshake")]
     Unanswered,
-    /// The other node's newest protocol version is older than any that this release supports.
+    /// The other node's newest protocol version is older than any that this node accepts.
     #[error(
-        "the other node runs release {release} (cluster protocol {version}), which cannot link \
-         with this release; {path}",
-        release = old_release(*.version),
-        path = UPGRADE_PATH
+        "the other node runs a release that is too old for this cluster (cluster protocol \
+         {version}); upgrade it to this node's release"
     )]
-    OldRelease {
+    OlderRelease {
         /// The newest version that the other node supports.
         version: u16,
     },
-    /// The nodes have no protocol version in common for another reason.
+    /// The other node's oldest protocol version is newer than any that this release supports.
     #[error(
-        "incompatible cluster protocol: the other node supports versions {min} to {max}; upgrade \
-         the older node"
+        "the other node runs a release that is too new for this node (cluster protocol \
+         {version}); upgrade this node to that release"
     )]
-    Version {
-        /// The oldest version that the other node supports.
-        min: u16,
-        /// The newest version that the other node supports.
-        max: u16,
+    NewerRelease {
+        /// The oldest version that the other node accepts.
+        version: u16,
     },
-    /// A frame does not match its checksum.
+    /// What has arrived is not what was sent: a frame does not match its checksum, for example.
     #[error(
         "a frame was damaged in transit and was discarded; check the network between the nodes"
     )]

@@ -1,12 +1,19 @@
-//! The link handshake: both ends prove that they know the cluster secret, and agree on a protocol
-//! version.
+//! The link handshake: both ends agree on a protocol version, start TLS, and prove that they know the
+//! cluster secret.
 //!
 //! ```text
 //! acceptor → dialer   hello  = "SLMQ" · version min u16 · max u16 · node u64 · nonce 32
-//! dialer → acceptor   answer = "SLMQ" · version u16 · node u64 · nonce 32 · proof 32
-//! acceptor → dialer   accept = proof 32
-//! proof = HMAC-SHA256(secret, role · acceptor's nonce · dialer's nonce · both nodes · version)
+//! dialer → acceptor   answer = "SLMQ" · version u16 · node u64 · nonce 32
+//! both ways           a TLS 1.3 handshake without certificates, which encrypts all that follows
+//! dialer → acceptor   proof 32
+//! acceptor → dialer   proof 32
+//! proof = HMAC-SHA256(secret, role · both nonces · both nodes · version · TLS session binding)
 //! ```
+//!
+//! There is no TLS handshake, and no binding, if the [`Network`](super::Network) has encrypted the
+//! stream already, or in version 17, which only release 0.5.0 needs. The proofs do not cover the
+//! versions in the hello, so a nonce begins with [`ENCRYPTION_MARK`]. That keeps somebody who edits
+//! the hello from making two nodes that can encrypt agree on version 17.
 //!
 //! While the secret is being changed, a node has two. The acceptor answers with the one that the
 //! dialer has used, and a dialer that is refused tries the other. Nothing else depends on the secret.
@@ -18,16 +25,22 @@ use std::io;
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tls::SessionBinding;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 
 use super::error::LinkError;
+use super::security::LinkStream;
 use crate::group::NodeId;
 
 const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 16, max: 17 };
+pub(super) const VERSIONS: Versions = Versions { min: 17, max: 18 };
+/// The first version in which every link is encrypted.
+pub(super) const VERSION_WITH_TLS: u16 = 18;
+/// The start of the nonce of an acceptor that supports [`VERSION_WITH_TLS`].
+const ENCRYPTION_MARK: &[u8] = b"SLMQ/TLS";
 
 /// A range of protocol versions. Two nodes use the newest one that both support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,22 +50,41 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    fn newest_with(self, other: Self) -> Option<u16> {
-        let newest = self.max.min(other.max);
-        (newest >= self.min.max(other.min)).then_some(newest)
-    }
-
-    fn contains(self, version: u16) -> bool {
-        (self.min..=self.max).contains(&version)
+    /// Returns the newest version in both ranges.
+    fn agree_with(self, other: Self) -> Result<u16, LinkError> {
+        let Self { min, max } = other;
+        if max < self.min {
+            Err(LinkError::OlderRelease { version: max })
+        } else if min > self.max {
+            Err(LinkError::NewerRelease { version: min })
+        } else {
+            Ok(self.max.min(max))
+        }
     }
 }
 
-/// What the dialer learns from a handshake.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What this node brings to a handshake.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Offer<'a> {
+    pub(super) me: NodeId,
+    pub(super) secret: &'a Secret,
+    pub(super) versions: Versions,
+    /// Whether the network has encrypted the stream.
+    pub(super) is_encrypted: bool,
+}
+
+impl Offer<'_> {
+    fn starts_tls(&self, version: u16) -> bool {
+        version >= VERSION_WITH_TLS && !self.is_encrypted
+    }
+}
+
+/// The result of a handshake.
 pub(super) struct Agreement {
+    pub(super) stream: Box<dyn LinkStream>,
+    /// The node at the other end.
+    pub(super) node: NodeId,
     pub(super) version: u16,
-    /// Whether the acceptor also supports a version that is too old for the dialer.
-    pub(super) accepts_older_releases: bool,
 }
 
 const NONCE_BYTES: usize = 32;
@@ -100,6 +132,7 @@ struct Transcript {
     dialer: NodeId,
     acceptor_nonce: Nonce,
     dialer_nonce: Nonce,
+    binding: Option<SessionBinding>,
 }
 
 impl Transcript {
@@ -111,6 +144,7 @@ impl Transcript {
         mac.update(&self.acceptor.0.to_le_bytes());
         mac.update(&self.dialer.0.to_le_bytes());
         mac.update(&self.version.to_le_bytes());
+        mac.update(self.binding.as_slice().as_flattened());
         Ok(mac)
     }
 
@@ -147,14 +181,12 @@ fn is_closed(error: &io::Error) -> bool {
 }
 
 /// Runs the handshake as the dialer of node `to`.
-pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: &mut S,
-    me: NodeId,
+pub(super) async fn dial(
+    mut stream: Box<dyn LinkStream>,
+    offer: Offer<'_>,
     to: NodeId,
-    secret: &Secret,
-    versions: Versions,
 ) -> Result<Agreement, LinkError> {
-    magic(stream).await?;
+    magic(&mut stream).await?;
     let (min, max) = (stream.read_u16_le().await?, stream.read_u16_le().await?);
     let acceptor = NodeId(stream.read_u64_le().await?);
     // Read the whole hello before refusing it, so that the acceptor sees no connection reset.
@@ -166,50 +198,63 @@ pub(super) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
             found: acceptor,
         });
     }
-    if max < versions.min {
-        return Err(LinkError::OldRelease { version: max });
+    if max < VERSION_WITH_TLS && acceptor_nonce.starts_with(ENCRYPTION_MARK) {
+        return Err(LinkError::Damaged);
     }
-    let version = versions
-        .newest_with(Versions { min, max })
-        .ok_or(LinkError::Version { min, max })?;
     let transcript = Transcript {
-        version,
+        version: offer.versions.agree_with(Versions { min, max })?,
         acceptor,
-        dialer: me,
+        dialer: offer.me,
         acceptor_nonce,
         dialer_nonce: rand::random(),
+        binding: None,
     };
-    let mut reply = Vec::from(MAGIC);
-    reply.extend_from_slice(&version.to_le_bytes());
-    reply.extend_from_slice(&me.0.to_le_bytes());
-    reply.extend_from_slice(&transcript.dialer_nonce);
-    reply.extend_from_slice(&transcript.proof(secret, DIALER)?);
-    stream.write_all(&reply).await?;
+    match answer(stream, offer, transcript).await {
+        // The acceptor also closes the connection if the proof is wrong.
+        Err(LinkError::Io(error)) if is_closed(&error) => Err(LinkError::Closed),
+        result => result,
+    }
+}
+
+/// Runs the dialer's part of the handshake after the hello.
+async fn answer(
+    mut stream: Box<dyn LinkStream>,
+    offer: Offer<'_>,
+    mut transcript: Transcript,
+) -> Result<Agreement, LinkError> {
+    let version = transcript.version;
+    let mut unsent = Vec::from(MAGIC);
+    unsent.extend_from_slice(&version.to_le_bytes());
+    unsent.extend_from_slice(&offer.me.0.to_le_bytes());
+    unsent.extend_from_slice(&transcript.dialer_nonce);
+    if offer.starts_tls(version) {
+        stream.write_all(&std::mem::take(&mut unsent)).await?;
+        let (encrypted, binding) = tls::connect_anonymous(stream).await?;
+        (stream, transcript.binding) = (Box::new(encrypted), Some(binding));
+    }
+    unsent.extend_from_slice(&transcript.proof(offer.secret, DIALER)?);
+    stream.write_all(&unsent).await?;
     stream.flush().await?;
     let mut proof = [0; PROOF_BYTES];
-    stream.read_exact(&mut proof).await.map_err(|error| {
-        // The acceptor also closes the connection if the proof is wrong.
-        if is_closed(&error) {
-            LinkError::Closed
-        } else {
-            error.into()
-        }
-    })?;
-    transcript.check(secret, ACCEPTOR, &proof)?;
+    stream.read_exact(&mut proof).await?;
+    transcript.check(offer.secret, ACCEPTOR, &proof)?;
     Ok(Agreement {
+        stream,
+        node: transcript.acceptor,
         version,
-        accepts_older_releases: min < versions.min,
     })
 }
 
-/// Runs the handshake as the acceptor. Returns the dialer's id, and the version.
-pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: &mut S,
-    me: NodeId,
-    secret: &Secret,
-    versions: Versions,
-) -> Result<(NodeId, u16), LinkError> {
-    let acceptor_nonce: Nonce = rand::random();
+/// Runs the handshake as the acceptor.
+pub(super) async fn accept(
+    mut stream: Box<dyn LinkStream>,
+    offer: Offer<'_>,
+) -> Result<Agreement, LinkError> {
+    let Offer { me, versions, .. } = offer;
+    let mut acceptor_nonce: Nonce = rand::random();
+    if versions.max >= VERSION_WITH_TLS {
+        acceptor_nonce[..ENCRYPTION_MARK.len()].copy_from_slice(ENCRYPTION_MARK);
+    }
     let mut hello = Vec::from(MAGIC);
     hello.extend_from_slice(&versions.min.to_le_bytes());
     hello.extend_from_slice(&versions.max.to_le_bytes());
@@ -217,164 +262,44 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     hello.extend_from_slice(&acceptor_nonce);
     stream.write_all(&hello).await?;
     stream.flush().await?;
-    magic(stream).await.map_err(|error| match error {
+    magic(&mut stream).await.map_err(|error| match error {
         LinkError::Io(error) if is_closed(&error) => LinkError::Unanswered,
         error => error,
     })?;
-    let version = stream.read_u16_le().await?;
-    if !versions.contains(version) {
-        return Err(LinkError::Version {
-            min: version,
-            max: version,
-        });
-    }
-    let dialer = NodeId(stream.read_u64_le().await?);
+    let chosen = stream.read_u16_le().await?;
+    let version = versions.agree_with(Versions {
+        min: chosen,
+        max: chosen,
+    })?;
     let mut transcript = Transcript {
         version,
         acceptor: me,
-        dialer,
+        dialer: NodeId(stream.read_u64_le().await?),
         acceptor_nonce,
         dialer_nonce: [0; NONCE_BYTES],
+        binding: None,
     };
     stream.read_exact(&mut transcript.dialer_nonce).await?;
+    if offer.starts_tls(version) {
+        let (encrypted, binding) = tls::accept_anonymous(stream).await?;
+        (stream, transcript.binding) = (Box::new(encrypted), Some(binding));
+    }
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
-    let secret = std::iter::once(secret)
-        .chain(secret.previous())
+    let secret = std::iter::once(offer.secret)
+        .chain(offer.secret.previous())
         .find(|own| transcript.check(own, DIALER, &proof).is_ok())
         .ok_or(LinkError::Secret)?;
     stream
         .write_all(&transcript.proof(secret, ACCEPTOR)?)
         .await?;
     stream.flush().await?;
-    Ok((dialer, version))
+    Ok(Agreement {
+        stream,
+        node: transcript.dialer,
+        version,
+    })
 }
 
 #[cfg(test)]
-mod tests {
-    use std::assert_matches;
-
-    use super::*;
-
-    async fn meet(
-        dialer: &str,
-        acceptor: &str,
-        to: u64,
-    ) -> (Result<Agreement, LinkError>, Result<NodeId, LinkError>) {
-        meet_in(dialer, VERSIONS, acceptor, VERSIONS, to).await
-    }
-
-    async fn meet_in(
-        dialer: &str,
-        dialed_in: Versions,
-        acceptor: &str,
-        accepted_in: Versions,
-        to: u64,
-    ) -> (Result<Agreement, LinkError>, Result<NodeId, LinkError>) {
-        let (mut a, b) = tokio::io::duplex(1024);
-        let (dialer, acceptor) = (Secret::new(dialer), Secret::new(acceptor));
-        let accepting = async move {
-            let mut b = b;
-            Ok(accept(&mut b, NodeId(2), &acceptor, accepted_in).await?.0)
-        };
-        // Each future owns its stream, so that the stream closes when that side finishes.
-        let dialing = async move { dial(&mut a, NodeId(1), NodeId(to), &dialer, dialed_in).await };
-        tokio::join!(dialing, accepting)
-    }
-
-    #[tokio::test]
-    async fn handshake_succeeds_with_the_same_secret() {
-        let (dialed, accepted) = meet("s", "s", 2).await;
-        assert_eq!(dialed.unwrap().version, VERSIONS.max);
-        assert_eq!(accepted.unwrap(), NodeId(1));
-    }
-
-    #[tokio::test]
-    async fn handshake_chooses_the_newest_common_version() {
-        let (before, after) = (Versions { min: 1, max: 1 }, Versions { min: 1, max: 2 });
-        for (dialer, acceptor) in [(before, after), (after, before)] {
-            let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
-            assert_eq!(dialed.unwrap().version, 1);
-            assert_eq!(accepted.unwrap(), NodeId(1));
-        }
-    }
-
-    #[tokio::test]
-    async fn handshake_reports_incompatible_versions() {
-        let (old, new) = (Versions { min: 1, max: 1 }, Versions { min: 2, max: 3 });
-        let (dialed, _) = meet_in("s", old, "s", new, 2).await;
-        assert!(
-            matches!(dialed, Err(LinkError::Version { min: 2, max: 3 })),
-            "{dialed:?}"
-        );
-    }
-
-    #[tokio::test]
-    async fn the_previous_release_links_with_its_newest_version() {
-        let previous = Versions { min: 15, max: 16 };
-        for (dialer, acceptor) in [(previous, VERSIONS), (VERSIONS, previous)] {
-            let (dialed, accepted) = meet_in("s", dialer, "s", acceptor, 2).await;
-            let expected = Agreement {
-                version: 16,
-                accepts_older_releases: acceptor == previous,
-            };
-            assert_eq!(dialed.unwrap(), expected);
-            assert_eq!(accepted.unwrap(), NodeId(1));
-        }
-    }
-
-    #[tokio::test]
-    async fn older_releases_are_refused_with_their_upgrade_path() {
-        for (max, release) in [
-            (9, "runs release 0.1.0"),
-            (14, "runs release 0.2.0"),
-            (15, "runs release 0.3.0"),
-        ] {
-            let old = Versions { min: 1, max };
-            let (dialed, _) = meet_in("s", VERSIONS, "s", old, 2).await;
-            let why = dialed.unwrap_err().to_string();
-            assert!(why.contains(release) && why.contains("to 0.4.0"), "{why}");
-            let (_, accepted) = meet_in("s", old, "s", VERSIONS, 2).await;
-            assert_matches!(accepted, Err(LinkError::Unanswered));
-        }
-    }
-
-    #[tokio::test]
-    async fn a_node_with_another_secret_is_refused_on_both_sides() {
-        let (dialed, accepted) = meet("s", "t", 2).await;
-        assert!(matches!(dialed, Err(LinkError::Closed)), "{dialed:?}");
-        assert!(matches!(accepted, Err(LinkError::Secret)), "{accepted:?}");
-    }
-
-    #[tokio::test]
-    async fn aborted_handshake_is_not_reported_as_a_wrong_secret() {
-        let (mut dialer, mut acceptor) = tokio::io::duplex(1024);
-        let stopping = async move {
-            let versions = [VERSIONS.min, VERSIONS.max].map(u16::to_le_bytes).concat();
-            let hello = [
-                &MAGIC[..],
-                &versions[..],
-                &2u64.to_le_bytes(),
-                &[0; NONCE_BYTES],
-            ];
-            acceptor.write_all(&hello.concat()).await.unwrap();
-            acceptor.read_u8().await.unwrap();
-        };
-        let secret = Secret::new("s");
-        let dialing = dial(&mut dialer, NodeId(1), NodeId(2), &secret, VERSIONS);
-        let (dialed, ()) = tokio::join!(dialing, stopping);
-        let why = dialed.unwrap_err().to_string();
-        assert!(why.starts_with("the other node closed"), "{why}");
-    }
-
-    #[tokio::test]
-    async fn a_node_that_is_not_the_expected_one_is_refused() {
-        let (dialed, _) = meet("s", "s", 3).await;
-        assert_matches!(dialed, Err(LinkError::WrongNode { .. }));
-    }
-
-    #[test]
-    fn secret_is_hidden_in_debug_output() {
-        assert!(!format!("{:?}", Secret::new("geheim")).contains("geheim"));
-    }
-}
+mod tests;

@@ -90,6 +90,9 @@ pub struct StoredIdentity {
     pub cluster_id: Option<UniqueId>,
     /// The directories that this one has linked with while it had no cluster id.
     pub linked: Vec<UniqueId>,
+    /// Whether all nodes can encrypt their links, so that a node which cannot is refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub requires_encryption: bool,
 }
 
 impl StoredIdentity {
@@ -99,14 +102,15 @@ impl StoredIdentity {
             directory_id: UniqueId::random(),
             cluster_id: None,
             linked: Vec::new(),
+            requires_encryption: false,
         }
     }
 
     fn with_cluster_id(&self, id: UniqueId) -> Self {
         Self {
-            directory_id: self.directory_id,
             cluster_id: Some(id),
             linked: Vec::new(),
+            ..*self
         }
     }
 
@@ -258,6 +262,23 @@ impl NodeIdentity {
         self.update(|stored| Ok(stored.with_cluster_id(UniqueId::random())))
     }
 
+    /// Refuses nodes that cannot encrypt their links, from now on and after every restart.
+    ///
+    /// # Errors
+    /// It cannot be stored.
+    pub fn require_encryption(&self) -> Result<(), IdentityError> {
+        self.update(|stored| {
+            Ok(StoredIdentity {
+                requires_encryption: true,
+                ..stored.clone()
+            })
+        })
+    }
+
+    pub(super) fn requires_encryption(&self) -> bool {
+        self.stored.lock().requires_encryption
+    }
+
     pub(super) fn introduction(&self) -> Introduction {
         let stored = self.stored.lock();
         Introduction {
@@ -326,7 +347,7 @@ impl NodeIdentity {
         let next = change(&stored)?;
         if next != *stored {
             (self.store)(&next).map_err(IdentityError::Store)?;
-            if let Some(cluster_id) = next.cluster_id {
+            if let Some(cluster_id) = next.cluster_id.filter(|id| stored.cluster_id != Some(*id)) {
                 tracing::info!(%cluster_id, "stored the cluster id");
             }
             *stored = next;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! both ways   introduction = directory id u128 · cluster id u128 (0: none) · incarnation u64
-//! both ways   starts       = own start · the other end's latest known start (since version 17)
+//! both ways   starts       = own start · the other end's latest known start
 //!             start        = count u64 · incarnation u64
 //! both ways   verdict      = 1 accepted | 2 refused | 3 duplicate node number
 //! ```
@@ -17,9 +17,6 @@ use super::error::LinkError;
 use super::identity::{Claim, IdentityError, Introduction, NodeIdentity, UniqueId};
 use super::starts::Start;
 use crate::group::NodeId;
-
-/// The first protocol version in which the nodes report their starts.
-const VERSION_WITH_STARTS: u16 = 17;
 
 const ACCEPTED: u8 = 1;
 const REFUSED: u8 = 2;
@@ -38,14 +35,11 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     identity: &Arc<NodeIdentity>,
     role: HandshakeRole,
-    (node, version): (NodeId, u16),
+    node: NodeId,
 ) -> Result<Option<Arc<Claim>>, LinkError> {
     write_introduction(stream, identity.introduction()).await?;
     let peer = read_introduction(stream).await?;
-    let mut starts = None;
-    if version >= VERSION_WITH_STARTS {
-        starts = Some(exchange_starts(stream, identity.starts().report_to(node)).await?);
-    }
+    let starts = exchange_starts(stream, identity.starts().report_to(node)).await?;
     let own = Arc::clone(identity);
     // The cluster first: a foreign node must not hold a member's number even for a moment.
     let admitted = tokio::task::spawn_blocking(move || own.admit_peer(peer));
@@ -71,9 +65,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     let (HandshakeRole::Dialer(dialer) | HandshakeRole::Acceptor(dialer)) = role;
     match theirs? {
         ACCEPTED => {
-            if let Some(report) = starts {
-                identity.starts().on_report(node, report);
-            }
+            identity.starts().on_report(node, starts);
             Ok(claim)
         }
         DUPLICATE => Err(IdentityError::Duplicate(dialer).into()),

@@ -28,10 +28,9 @@ pub trait Network: fmt::Debug + Send + Sync {
     fn local_address(&self) -> Option<SocketAddr> {
         None
     }
-    /// Returns whether connections are encrypted.
-    fn is_encrypted(&self) -> bool {
-        false
-    }
+    /// Returns whether connections are already private, so that a link starts no TLS of its own. All
+    /// nodes must give the same answer.
+    fn is_encrypted(&self) -> bool;
 }
 
 /// A [`Network`] of TCP sockets.
@@ -45,7 +44,7 @@ pub struct TcpNetwork {
 }
 
 impl TcpNetwork {
-    /// Accepts connections on `listener`. Without `security`, connections are not encrypted.
+    /// Accepts connections on `listener`. Without `security`, the links encrypt them.
     pub fn new(listener: std::net::TcpListener, security: Option<Arc<dyn LinkSecurity>>) -> Self {
         Self {
             bound: listener,

@@ -15,7 +15,7 @@ use tokio::time::{self, Instant};
 use super::checksum::frame_prefix;
 use super::chunks::Chunks;
 use super::error::LinkError;
-use super::handshake::{self, Agreement, Secret, VERSIONS};
+use super::handshake::{self, Agreement, Offer, Secret, VERSION_WITH_TLS, VERSIONS, Versions};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
 use super::network::Network;
@@ -58,6 +58,31 @@ pub(super) struct LinkConfig {
     pub(super) network: Arc<dyn Network>,
 }
 
+impl LinkConfig {
+    /// Returns what this node brings to a handshake now.
+    pub(super) fn offer(&self) -> Offer<'_> {
+        let min = if self.identity.requires_encryption() {
+            VERSION_WITH_TLS
+        } else {
+            VERSIONS.min
+        };
+        Offer {
+            me: self.me,
+            secret: &self.secret,
+            versions: Versions { min, ..VERSIONS },
+            is_encrypted: self.network.is_encrypted(),
+        }
+    }
+
+    /// Fails if a link of this version, which was accepted when it came up, is no longer.
+    pub(super) fn check_version(&self, version: u16) -> Result<(), LinkError> {
+        if version < VERSION_WITH_TLS && self.identity.requires_encryption() {
+            return Err(LinkError::OlderRelease { version });
+        }
+        Ok(())
+    }
+}
+
 /// The outgoing link to one node.
 pub(super) struct Peer {
     pub(super) node: NodeId,
@@ -78,8 +103,8 @@ pub(super) struct Peer {
     pub(super) is_relayed: AtomicBool,
     /// The address at which the node was found, among those that its name resolves to.
     resolved_address: Mutex<Option<SocketAddr>>,
-    /// The result of the last complete handshake.
-    agreement: Mutex<Option<Agreement>>,
+    /// The protocol version of the last complete handshake.
+    version: Mutex<Option<u16>>,
     /// Whether the next handshake uses the previous secret, if there is one.
     uses_previous_secret: AtomicBool,
     /// Whether the node has left the cluster or moved. The link is then closed and not reconnected.
@@ -101,7 +126,7 @@ impl Peer {
             has_connected: Notify::new(),
             is_relayed: AtomicBool::new(false),
             resolved_address: Mutex::default(),
-            agreement: Mutex::default(),
+            version: Mutex::default(),
             uses_previous_secret: AtomicBool::new(false),
             closed: AtomicBool::new(false),
         }
@@ -120,13 +145,9 @@ impl Peer {
         self.up.load(Ordering::Acquire) && !self.is_relayed.load(Ordering::Acquire)
     }
 
-    pub(super) fn has_linked(&self) -> bool {
-        self.agreement.lock().is_some()
-    }
-
-    pub(super) fn accepts_older_releases(&self) -> bool {
-        let agreement = *self.agreement.lock();
-        agreement.is_some_and(|agreement| agreement.accepts_older_releases)
+    /// Returns the protocol version of the last complete handshake, if there was one.
+    pub(super) fn version(&self) -> Option<u16> {
+        *self.version.lock()
     }
 
     pub(super) fn push(&self, frame: QueuedFrame, is_urgent: bool) -> bool {
@@ -194,7 +215,7 @@ impl Peer {
                 // Keep an earlier error: the right node's refusal is more useful than `WrongNode`.
                 Err(LinkError::WrongNode { .. }) if refusal.is_some() => {}
                 // Nor may a failure at another address hide that the node needs an upgrade.
-                Err(_) if matches!(refusal, Some(LinkError::OldRelease { .. })) => {}
+                Err(_) if matches!(refusal, Some(LinkError::OlderRelease { .. })) => {}
                 Err(error) => refusal = Some(error),
             }
         }
@@ -207,15 +228,14 @@ impl Peer {
         config: &LinkConfig,
     ) -> Result<Box<dyn LinkStream>, LinkError> {
         let dialing = async {
-            let mut stream = self.connect(address, config).await?;
-            match self.handshake(&mut stream, config).await {
+            let stream = self.connect(address, config).await?;
+            match self.handshake(stream, config).await {
                 Err(LinkError::Closed) if config.secret.previous().is_some() => {
-                    stream = self.connect(address, config).await?;
-                    self.handshake(&mut stream, config).await?;
+                    let stream = self.connect(address, config).await?;
+                    self.handshake(stream, config).await
                 }
-                other => other?,
+                other => other,
             }
-            Ok(stream)
         };
         let dialed = time::timeout(HANDSHAKE_TIME_MAX, dialing).await;
         dialed.unwrap_or(Err(LinkError::TimedOut))
@@ -247,31 +267,29 @@ impl Peer {
     /// Runs the handshake as the dialer. If it is refused, the next one uses the other secret.
     pub(super) async fn handshake(
         &self,
-        stream: &mut Box<dyn LinkStream>,
+        stream: Box<dyn LinkStream>,
         config: &LinkConfig,
-    ) -> Result<(), LinkError> {
-        let LinkConfig { me, secret, .. } = config;
+    ) -> Result<Box<dyn LinkStream>, LinkError> {
         let uses_previous = self.uses_previous_secret.load(Ordering::Relaxed);
-        let secret = secret
-            .previous()
-            .filter(|_| uses_previous)
-            .unwrap_or(secret);
-        let dialed = handshake::dial(stream, *me, self.node, secret, VERSIONS).await;
+        let mut offer = config.offer();
+        if let Some(previous) = offer.secret.previous().filter(|_| uses_previous) {
+            offer.secret = previous;
+        }
+        let dialed = handshake::dial(stream, offer, self.node).await;
         if matches!(dialed, Err(LinkError::Closed)) {
             self.uses_previous_secret
                 .store(!uses_previous, Ordering::Relaxed);
         }
-        let agreement = dialed?;
-        identity_exchange::exchange(
-            stream,
-            &config.identity,
-            HandshakeRole::Dialer(*me),
-            (self.node, agreement.version),
-        )
-        .await?;
-        *self.agreement.lock() = Some(agreement);
-        let (node, version) = (self.node.0, agreement.version);
+        let Agreement {
+            mut stream,
+            node,
+            version,
+        } = dialed?;
+        let role = HandshakeRole::Dialer(config.me);
+        identity_exchange::exchange(&mut stream, &config.identity, role, node).await?;
+        *self.version.lock() = Some(version);
+        let node = node.0;
         tracing::debug!(node, version, "negotiated the cluster protocol version");
-        Ok(())
+        Ok(stream)
     }
 }

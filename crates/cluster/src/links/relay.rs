@@ -143,8 +143,7 @@ async fn request_relay(
     let frame = Frame::write(LinkFrameKind::Relay, LogStreamId(0), peer.node.0, &[]);
     stream.write_all(&with_prefix(&frame)).await?;
     stream.flush().await?;
-    peer.handshake(&mut stream, config).await?;
-    Ok(stream)
+    peer.handshake(stream, config).await
 }
 
 /// Retries until a direct connection to the node succeeds.

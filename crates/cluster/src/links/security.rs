@@ -1,4 +1,4 @@
-//! The hook through which links are encrypted, so that this crate does not depend on TLS.
+//! The hook through which configured certificates secure the connections between nodes.
 
 use std::fmt;
 use std::io;
@@ -23,7 +23,7 @@ pub trait LinkSecurity: fmt::Debug + Send + Sync {
     fn accepted(&self, stream: TcpStream) -> Securing<'_>;
 }
 
-/// Leaves links unencrypted. Only the cluster secret authenticates them.
+/// Leaves the encryption to the link's handshake.
 #[derive(Debug)]
 pub(super) struct Plaintext;
 

@@ -9,7 +9,6 @@
 mod idle_timer;
 mod inbound;
 mod outbound;
-mod unanswered;
 
 use std::fmt;
 use std::ops::Range;
@@ -22,7 +21,7 @@ use tokio::time::Instant;
 
 use self::inbound::listen;
 use self::outbound::maintain_link;
-use super::handshake::Secret;
+use super::handshake::{Secret, VERSIONS};
 use super::identity::NodeIdentity;
 use super::network::Network;
 use super::peer::{LinkConfig, Peer, Peers};
@@ -181,7 +180,9 @@ impl Transport for TcpTransport {
     }
 
     fn has_linked(&self, to: NodeId) -> bool {
-        self.peers.get(to).is_some_and(|peer| peer.has_linked())
+        self.peers
+            .get(to)
+            .is_some_and(|peer| peer.version().is_some())
     }
 
     fn is_stale(&self) -> bool {
@@ -189,9 +190,8 @@ impl Transport for TcpTransport {
     }
 
     fn accepts_older_releases(&self, to: NodeId) -> bool {
-        self.peers
-            .get(to)
-            .is_some_and(|peer| peer.accepts_older_releases())
+        let version = self.peers.get(to).and_then(|peer| peer.version());
+        version.is_some_and(|version| version < VERSIONS.max)
     }
 
     fn nodes(&self) -> Vec<NodeId> {

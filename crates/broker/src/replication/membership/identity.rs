@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::MetadataChange;
+use broker_core::metadata::{Feature, MetadataChange};
 use cluster::{NodeIdentity, StoredIdentity, UniqueId};
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +90,20 @@ impl Membership {
         };
         if let Err(error) = self.identity().adopt(id) {
             tracing::warn!(%error, "failed to store the cluster id; retrying");
+        }
+    }
+
+    /// Stores in the data directory that the cluster has finished its upgrade to encrypted links, because
+    /// a starting node links before it has applied the log.
+    pub(in crate::replication) fn adopt_link_encryption(&self) {
+        let is_required = self
+            .local
+            .engine
+            .metadata
+            .read()
+            .has_feature(Feature::SafeDefaults);
+        if is_required && let Err(error) = self.identity().require_encryption() {
+            tracing::warn!(%error, "failed to store that links must be encrypted; retrying");
         }
     }
 

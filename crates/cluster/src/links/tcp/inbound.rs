@@ -10,13 +10,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{self, Instant};
 
 use super::idle_timer::IdleTimer;
-use super::unanswered::UnansweredHandshakes;
 use super::{
     ECHO_MEMBER, ECHO_REMOVED, ECHO_UNKNOWN, HEARTBEAT_EVERY, REDIAL_AFTER_MIN, SILENCE_MAX,
 };
 use crate::links::checksum::{self, PREFIX_BYTES};
 use crate::links::error::LinkError;
-use crate::links::handshake::{self, VERSIONS};
+use crate::links::handshake::{self, Agreement};
 use crate::links::identity_exchange::{self, HandshakeRole};
 use crate::links::incoming::IncomingStreams;
 use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
@@ -35,16 +34,16 @@ const STOP_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn listen(links: Weak<Links>, config: LinkConfig, peers: Arc<Peers>) {
     let streams = Arc::new(IncomingStreams::default());
-    let unanswered = Arc::new(UnansweredHandshakes::default());
     while let Some(check_at) = links.upgrade().map(|own| own.next_tick(STOP_CHECK_EVERY)) {
         match time::timeout_at(check_at, config.network.accept()).await {
             Ok(Ok((stream, address))) => {
                 let (links, config) = (links.clone(), config.clone());
                 let (peers, streams) = (Arc::clone(&peers), Arc::clone(&streams));
-                let unanswered = Arc::clone(&unanswered);
                 tokio::spawn(async move {
                     match serve(links, stream, &config, &peers, &streams).await {
-                        Err(LinkError::Unanswered) => unanswered.report(address),
+                        Err(LinkError::Unanswered) => {
+                            tracing::debug!(%address, "a peer did not answer the cluster handshake");
+                        }
                         // The dialer gave up, or only checked that the port is open.
                         Err(LinkError::Io(error))
                             if error.kind() == io::ErrorKind::UnexpectedEof =>
@@ -81,16 +80,16 @@ async fn serve(
 ) -> Result<(), LinkError> {
     let number = streams.next_number();
     let accepting = async {
-        let mut stream = stream.await?;
-        let (from, version) =
-            handshake::accept(&mut stream, config.me, &config.secret, VERSIONS).await?;
+        let Agreement {
+            mut stream,
+            node: from,
+            version,
+        } = handshake::accept(stream.await?, config.offer()).await?;
         let role = HandshakeRole::Acceptor(from);
-        let claim =
-            identity_exchange::exchange(&mut stream, &config.identity, role, (from, version))
-                .await?;
-        Ok((stream, from, claim))
+        let claim = identity_exchange::exchange(&mut stream, &config.identity, role, from).await?;
+        Ok((stream, from, version, claim))
     };
-    let (mut stream, from, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
+    let (mut stream, from, version, claim) = time::timeout(HANDSHAKE_TIME_MAX, accepting)
         .await
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
@@ -109,6 +108,7 @@ async fn serve(
         let Some(links) = links.upgrade() else {
             return Ok(());
         };
+        config.check_version(version)?;
         if let Some(claim) = &claim {
             claim.renew();
         }

@@ -94,6 +94,7 @@ async fn write_link(
         links.went_up(peer.node);
     }
     let (mut read, mut write) = tokio::io::split(path.into_stream());
+    let version = peer.version();
     let echo = async {
         let mut byte = [0; 1];
         let mut is_ignored = false;
@@ -101,6 +102,9 @@ async fn write_link(
             match time::timeout(SILENCE_MAX, read.read(&mut byte)).await {
                 Ok(Ok(count)) if count > 0 => *peer.echoed_at.lock() = Instant::now(),
                 _ => return,
+            }
+            if version.is_some_and(|version| config.check_version(version).is_err()) {
+                return;
             }
             let why = match byte[0] {
                 ECHO_UNKNOWN => "this node has not been admitted to its cluster yet",
