@@ -6,6 +6,7 @@
 
 mod damage;
 mod missing_node;
+mod policy_files;
 mod release;
 mod release_0_2_0;
 mod release_0_3_0;

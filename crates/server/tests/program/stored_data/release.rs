@@ -27,6 +27,9 @@ use crate::support::{Program, command, http_as, until};
 
 /// `bob:builder`, in base64.
 const BOB: &str = "Ym9iOmJ1aWxkZXI=";
+/// Where the contents of a fixture since 0.4.0 are stored. The names of their objects contain this.
+pub(super) const PLACES: [&str; 2] = ["checkpoint", "journal"];
+pub(super) const DEAD_LETTERS: &str = "sluicemq.dead-letters";
 
 fn status_as(credentials: &str, address: SocketAddr, method: &str, path: &str) -> u16 {
     http_as(credentials, address, method, path, "").0
@@ -47,6 +50,21 @@ pub(super) fn texts(messages: &[Value]) -> Vec<String> {
         payload.trim_end_matches(['x', '-']).to_owned()
     };
     messages.iter().map(text).collect()
+}
+
+pub(super) fn read(address: SocketAddr, path: &str) -> Value {
+    request(address, "GET", path, "")
+}
+
+/// Returns a field of each entry of a list.
+pub(super) fn column(list: &Value, field: &str) -> Vec<Value> {
+    let entries = list.as_array().expect("a list").iter();
+    entries.map(|entry| entry[field].clone()).collect()
+}
+
+#[track_caller]
+pub(super) fn assert_offers(address: SocketAddr, queue: &str, expected: &[&str]) {
+    assert_eq!(texts(&get(address, queue, 10)), expected, "{queue}");
 }
 
 fn assert_users_and_policies(address: SocketAddr) {
@@ -142,6 +160,18 @@ pub(super) fn assert_common_contents(address: SocketAddr) {
     assert_stream(address);
     assert_paused_until_resumed(address);
     assert_shovel_runs(address);
+}
+
+/// Checks for `PLACE-poison`, which the client `worker` rejected in `poison`.
+pub(super) fn assert_default_dead_letters(address: SocketAddr) {
+    let dead = get(address, DEAD_LETTERS, 10);
+    assert_eq!(texts(&dead), ["checkpoint-poison", "journal-poison"]);
+    for message in &dead {
+        let headers = &message["properties"]["headers"];
+        assert_eq!(headers["x-death"][0]["queue"], "poison");
+        assert_eq!(headers["x-death"][0]["reason"], "delivery_limit");
+        assert_eq!(headers["x-death-client"], "worker");
+    }
 }
 
 /// The fixtures of one release.

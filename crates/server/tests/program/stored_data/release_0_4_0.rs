@@ -32,14 +32,21 @@
 //! removes within moments. So that file was copied, and put back after a purge of its messages.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::release::{Release, assert_common_contents, await_count, get, publish, texts};
-use super::{ALICE, MANAGEMENT, can_listen, member, request, run_nodes, stop};
-use crate::support::{Program, command, http_as, until};
+use super::policy_files::{
+    assert_file_objects, assert_file_policies, assert_owned_by_files,
+    assert_unchanged_on_a_standalone_node, await_superseded, policy_directory, prunable,
+    with_policies,
+};
+use super::release::{
+    DEAD_LETTERS, PLACES, Release, assert_common_contents, assert_default_dead_letters,
+    assert_offers, await_count, column, get, publish, read, texts,
+};
+use super::{ALICE, can_listen, member, run_nodes};
+use crate::support::{http_as, until};
 
 const RELEASE: Release = Release {
     version: "0.4.0",
@@ -56,26 +63,6 @@ const CUT_OFF_LINKS: [&str; 3] = [
     "127.83.45.2:25699",
     "127.83.45.3:25699",
 ];
-
-const PLACES: [&str; 2] = ["checkpoint", "journal"];
-const DEAD_LETTERS: &str = "sluicemq.dead-letters";
-/// The user of each place's policy file, and its name with the password `singer` in base64.
-const FILE_USERS: [(&str, &str); 2] = [("carol", "Y2Fyb2w6c2luZ2Vy"), ("dave", "ZGF2ZTpzaW5nZXI=")];
-
-fn read(address: SocketAddr, path: &str) -> Value {
-    request(address, "GET", path, "")
-}
-
-/// Returns a field of each entry of a list.
-fn column(list: &Value, field: &str) -> Vec<Value> {
-    let entries = list.as_array().expect("a list").iter();
-    entries.map(|entry| entry[field].clone()).collect()
-}
-
-#[track_caller]
-fn assert_offers(address: SocketAddr, queue: &str, expected: &[&str]) {
-    assert_eq!(texts(&get(address, queue, 10)), expected, "{queue}");
-}
 
 fn publish_keyed(address: SocketAddr, queue: &str, key: &str, text: &str) {
     let headers = json!({"x-deduplication-header": key});
@@ -146,79 +133,8 @@ fn assert_requeued_and_removed(address: SocketAddr, place: &str) {
     assert_eq!(http_as(ALICE, address, "GET", &deleted, "").0, 404);
 }
 
-fn assert_default_dead_letters(address: SocketAddr) {
-    let dead = get(address, DEAD_LETTERS, 10);
-    assert_eq!(texts(&dead), ["checkpoint-poison", "journal-poison"]);
-    for message in &dead {
-        let headers = &message["properties"]["headers"];
-        assert_eq!(headers["x-death"][0]["queue"], "poison");
-        assert_eq!(headers["x-death"][0]["reason"], "delivery_limit");
-        assert_eq!(headers["x-death-client"], "worker");
-    }
-}
-
-/// Checks the objects that stay when a node starts without the files.
-fn assert_file_objects(address: SocketAddr, vhost: &str, (user, credentials): (&str, &str)) {
-    let (status, answer) = http_as(credentials, address, "GET", "/api/whoami", "");
-    assert_eq!(status, 200, "{user}: {answer}");
-    let of_user = |path: &str| read(address, &format!("/api/{path}/{user}"));
-    assert_eq!(of_user("users")["limits"]["max-connections"], 7);
-    assert_eq!(of_user(&format!("permissions/{vhost}"))["read"], "^new$");
-    let topics = of_user(&format!("topic-permissions/{vhost}"));
-    assert_eq!(column(&topics, "write"), ["^new"]);
-
-    let of_vhost = |kind: &str, rest: &str| read(address, &format!("/api/{kind}/{vhost}{rest}"));
-    assert_eq!(of_vhost("vhosts", "")["description"], "From a file");
-    assert_eq!(of_vhost("vhost-limits", "")[0]["value"]["max-queues"], 10);
-    assert_eq!(of_vhost("exchanges", "/orders")["type"], "topic");
-    let bindings = of_vhost("bindings", "/e/orders/q/new");
-    assert_eq!(column(&bindings, "routing_key"), ["new.#"]);
-    assert_eq!(bindings[0]["arguments"]["weight"], 1);
-    let queue = of_vhost("queues", "/new");
-    assert_eq!(queue["arguments"]["x-max-length-bytes"], 1 << 20);
-    let get = r#"{"count":10,"ackmode":"ack_requeue_true","encoding":"auto"}"#;
-    let messages = request(
-        address,
-        "POST",
-        &format!("/api/queues/{vhost}/new/get"),
-        get,
-    );
-    assert_eq!(column(&messages, "payload"), [vhost]);
-}
-
-/// Returns what files of this owner would prune if they named nothing but the vhost `shop`.
-fn prunable(address: SocketAddr, owner: &str) -> Vec<String> {
-    let files = json!({"objects": {"prune": true, "definitions": {"vhosts": [{"name": "shop"}]}}});
-    let path = format!("/api/policy-files/plan?owner={owner}");
-    let plan = request(address, "POST", &path, &files.to_string());
-    let describe = |object: &Value| {
-        let words = ["kind", "vhost", "name"].into_iter();
-        Vec::from_iter(words.filter_map(|field| object[field].as_str())).join(" ")
-    };
-    let objects = plan["objects"].as_array().expect("a list").iter();
-    let mut names = Vec::from_iter(objects.map(describe));
-    names.sort();
-    names
-}
-
 fn assert_owners_recorded(address: SocketAddr) {
-    let mut expected = Vec::new();
-    for (vhost, (user, _)) in PLACES.into_iter().zip(FILE_USERS) {
-        expected.extend([
-            format!("binding {vhost} orders -> queue new, key 'new.#'"),
-            format!("exchange {vhost} orders"),
-            format!("limit {vhost} max-queues"),
-            format!("permissions {vhost} {user}"),
-            format!("queue {vhost} new"),
-            format!("user {user}"),
-            format!("user_limit {user}/max-connections"),
-        ]);
-    }
-    expected.sort();
-    let mut found = prunable(address, "broker");
-    // A standalone node removes the files' upstreams when it starts without them.
-    found.retain(|name| !name.starts_with("parameter "));
-    assert_eq!(found, expected);
+    assert_owned_by_files(address);
     let applied = PLACES.map(|place| format!("queue shop {place}-applied"));
     assert_eq!(prunable(address, "client"), applied);
 }
@@ -235,45 +151,12 @@ fn assert_contents(address: SocketAddr) {
             assert_rules_begin_after_backlog(address, &format!("{kind}-late-{place}"));
         }
     }
-    for (place, user) in PLACES.into_iter().zip(FILE_USERS) {
+    for place in PLACES {
         assert_requeued_and_removed(address, place);
-        assert_file_objects(address, place, user);
     }
+    assert_file_objects(address);
     assert_default_dead_letters(address);
     assert_owners_recorded(address);
-}
-
-fn assert_file_policies(address: SocketAddr) {
-    for vhost in PLACES {
-        let answer = read(address, &format!("/api/queues/{vhost}/new/settings"));
-        let settings = answer["settings"].as_array().expect("a list");
-        for (key, value) in [
-            ("delivery-limit", json!(5)),
-            ("record-acks", json!(true)),
-            ("max-length", json!(100)),
-            ("hold-timeout", json!(30_000)),
-        ] {
-            let found = settings.iter().find(|setting| setting["key"] == key);
-            assert_eq!(
-                found.expect("it is listed")["value"],
-                value,
-                "{vhost}: {key}"
-            );
-        }
-        // The list of parameters leaves out those of files.
-        let upstream = format!("parameter {vhost} federation-upstream/unused");
-        assert!(prunable(address, "broker").contains(&upstream), "{vhost}");
-    }
-}
-
-fn policy_directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.4.0/policies.d")
-}
-
-fn with_policies(mut node: Command, path: &Path) -> Command {
-    node.arg("--set");
-    node.arg(format!("policies.path={}", path.display()));
-    node
 }
 
 /// A running node records its location again, so only that of a stopped one is the stored one.
@@ -291,24 +174,15 @@ fn assert_zone_of_stopped_node(stopped: usize, zone: &str) {
 /// still know their order, and this release must compute the same hashes for them.
 fn assert_revisions_and_resize(root: &Path) {
     let node = |number| member(root, RELEASE.links, number);
-    let current = policy_directory();
+    let current = policy_directory(&RELEASE);
     let nodes = [
         with_policies(node(1), &current.join("checkpoint.yaml")),
         with_policies(node(2), &current),
         node(3),
     ];
     run_nodes(nodes, |address| {
-        let superseded = || {
-            let problems = read(address, "/api/problems");
-            let all = problems["items"].as_array().expect("a list").iter();
-            let wanted = all.filter(|problem| problem["kind"] == "files-superseded");
-            Vec::from_iter(wanted.map(|problem| problem["object"]["name"].clone()))
-        };
         // Node 3 has no files, which differ from those in effect too.
-        let expected = ["rabbit-1@127.83.44.1", "rabbit-3@127.83.44.3"];
-        until(superseded, |nodes| {
-            nodes.len() == 2 && expected.iter().all(|name| nodes.contains(&json!(name)))
-        });
+        await_superseded(address, &["rabbit-1@127.83.44.1", "rabbit-3@127.83.44.3"]);
         assert_file_policies(address);
         assert_owners_recorded(address);
         let resize = read(address, "/api/cluster/resize");
@@ -329,14 +203,7 @@ fn the_backup_of_a_standalone_node_is_restored_whole() {
 
 #[test]
 fn the_policy_files_of_a_standalone_node_are_still_in_effect() {
-    for root in [RELEASE.unpack("lone-node"), RELEASE.restored_standalone()] {
-        let node = command(&root.path().join("lone"), &["--set", MANAGEMENT]);
-        let mut program = Program::start(with_policies(node, &policy_directory()));
-        let line = program.line_with("policy files applied");
-        assert!(line.ends_with("policies=4 changes=0"), "{line}");
-        assert_file_policies(program.listens("management"));
-        stop(vec![program]);
-    }
+    assert_unchanged_on_a_standalone_node(&RELEASE, 4);
 }
 
 /// One test has all of this, because the clusters have the same addresses.
