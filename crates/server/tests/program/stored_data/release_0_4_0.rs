@@ -45,7 +45,7 @@ use super::release::{
     DEAD_LETTERS, PLACES, Release, assert_common_contents, assert_default_dead_letters,
     assert_offers, await_count, column, get, publish, read, texts,
 };
-use super::{ALICE, can_listen, member, run_nodes};
+use super::{ALICE, can_listen, member, release_0_5_0, run_nodes};
 use crate::support::{http_as, until};
 
 const RELEASE: Release = Release {
@@ -218,6 +218,7 @@ fn a_cluster_opens_whole_and_its_backup_is_restored_whole() {
     for root in [RELEASE.unpack("three-nodes"), RELEASE.restored_cluster()] {
         assert_revisions_and_resize(root.path());
     }
+    release_0_5_0::open_cluster_whose_last_flag_is_off(RELEASE.links);
 }
 
 /// Those of `saved` come from the file. For `marked`, `cut-off.json` says where they begin.
