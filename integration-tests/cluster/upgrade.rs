@@ -29,8 +29,12 @@ use crate::invariants::{confirmed_is_not_lost, order_is_kept};
 use crate::local_cluster::{NODES, others};
 
 const PREVIOUS_BINARY: &str = "SLUICEMQ_TEST_PREVIOUS_BINARY";
-const PREVIOUS_VERSION: &str = "0.4.0";
+const PREVIOUS_VERSION: &str = "0.5.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The feature flag of this release, as the metadata's log and its checkpoints name it.
+const FLAG: &str = "safe_defaults";
+/// Why the previous release refuses a data directory that this one has opened.
+const NEWER_FORMAT: &str = "has format version 7, but this release supports only versions up to 6";
 const ALL: [u64; 3] = [1, 2, 3];
 /// The time for the cluster to recover from a restart. The previous release is not optimised.
 const RECOVERY: Duration = Duration::from_secs(60);
@@ -74,6 +78,13 @@ impl Node {
         };
         let printed = self.process.run_subcommand("--version");
         json!([version, printed.split(['(', ')']).nth(1)])
+    }
+
+    /// Returns whether the node has stored the flag. No route shows it, but the metadata is JSON.
+    fn has_flag(&self) -> bool {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqsF", FLAG]).arg(self.process.data_dir());
+        grep.status().expect("grep can be run.").success()
     }
 
     fn channel(&self) -> Channel {
@@ -202,11 +213,7 @@ impl Cluster {
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
         let node = self.stop(number);
         symlink(previous_binary, node.link()).expect("A link can be made.");
-        node.process.expect_unready_start(
-            None,
-            &[],
-            "has format version 6, but this release supports only versions up to 5",
-        );
+        node.process.expect_unready_start(None, &[], NEWER_FORMAT);
         node.process.empty_disk();
         node.process.restart();
         node.sluicectl("health ready");
@@ -251,6 +258,20 @@ impl Cluster {
             let reading = start_reading(channel, 1000, &reader("events", "first"));
             expect_in_order(&self.streamed, || reading.expect_delivery().text());
         }
+        self.expect_flag(state);
+    }
+
+    /// Checks that the flag is off while a node has the previous release, even one that is down, and
+    /// that it then turns on by itself.
+    fn expect_flag(&self, state: &str) {
+        let is_mixed = self.nodes.iter().any(Node::runs_previous);
+        for node in &self.nodes {
+            if is_mixed {
+                assert!(!node.has_flag(), "{FLAG} is on: {state}");
+            } else {
+                expect_after(RECOVERY, FLAG, &true, || node.has_flag());
+            }
+        }
     }
 
     /// Waits until every queue of the load confirms a further publish through each running node.
@@ -294,10 +315,13 @@ impl Cluster {
         }
     }
 
-    /// Makes a queue of the previous release a work queue, by a policy set through node 3.
+    /// Makes a queue of the previous release a work queue, by an additive policy set through node 3.
     fn enable_deduplication(&self) {
-        let policy =
-            json!({"pattern": "^rejecting$", "definition": {"message-deduplication": true}});
+        let policy = json!({
+            "pattern": "^rejecting$",
+            "additive": true,
+            "definition": {"message-deduplication": true},
+        });
         let http = self.node(3).http();
         expect_after(RECOVERY, "the policy's status", &201, || {
             http.send("PUT", "/api/policies/%2F/keys", Some(&policy))
@@ -399,10 +423,39 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     cluster.check("no node is upgraded", &ALL);
     cluster.upgrade(3);
     cluster.enable_deduplication();
+    // The way back is open for as long as one node runs the previous release.
+    cluster.upgrade(2);
     cluster.go_back(3, &previous_binary);
-    for number in ALL {
+    for number in [1, 3] {
         cluster.upgrade(number);
     }
     cluster.expect_deduplication();
     cluster.expect_nothing_lost(clients);
+}
+
+#[test]
+#[ignore = "needs the previous release; run integration-tests/release/upgrade/run"]
+fn the_previous_release_refuses_the_data_and_the_backup_of_an_upgraded_node() {
+    let Some(previous_binary) = previous_binary() else {
+        return;
+    };
+    let mut node = Node::start(&previous_binary, &[]);
+    assert!(node.process.terminate().success());
+    assert!(!node.has_flag());
+    std::fs::remove_file(node.link()).expect("The link can be removed.");
+    node.process.restart();
+    expect_after(RECOVERY, FLAG, &true, || node.has_flag());
+    let archive = node.directory.path().join("backup.tar");
+    let archive = archive.to_str().expect("UTF-8.");
+    node.sluicectl(&format!("backup {archive}"));
+    assert!(node.process.terminate().success());
+
+    symlink(&previous_binary, node.link()).expect("A link can be made.");
+    node.process.expect_unready_start(None, &[], NEWER_FORMAT);
+    node.process.empty_disk();
+    let output = node.process.try_subcommand(&["restore", archive]);
+    let refusal = format!("the backup was made by release {VERSION}; restore it with that release");
+    assert!(!output.status.success(), "{output:?}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.contains(&refusal), "{printed}");
 }
