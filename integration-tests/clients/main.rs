@@ -29,6 +29,7 @@ mod policy_files;
 mod policy_outcomes;
 mod proxy_protocol;
 mod queue_changes;
+mod queue_permissions;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;

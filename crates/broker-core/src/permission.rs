@@ -5,11 +5,12 @@
 //! before existence, so a user without them gets the same refusal whether or not the object exists.
 
 mod granted;
+mod queue_settings;
 
 use amqp::Table;
 use smallvec::SmallVec;
 
-use crate::arguments::DEAD_LETTER_EXCHANGE;
+pub use self::queue_settings::{ChosenSettings, SettingsAccess};
 use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeKind};
 use crate::metadata::{Destination, EVENT_EXCHANGE, Metadata};
 use crate::names::{UserName, VhostName};
@@ -57,11 +58,15 @@ pub enum Operation<'a> {
     ExchangeDelete { exchange: &'a str },
     /// Reading the messages that wait in a delayed exchange.
     ExchangeRead { exchange: &'a str },
-    /// `queue.declare`. A server-named queue is checked under its generated name.
+    /// A `queue.declare` that may create the queue. A server-named queue is checked under its
+    /// generated name.
     QueueDeclare {
         queue: &'a str,
         arguments: &'a Table,
     },
+    /// Declaring a queue that exists, or changing its arguments. [`ChosenSettings`] says what else a
+    /// change needs.
+    QueueConfigure { queue: &'a str },
     /// A passive `queue.declare`.
     QueueDeclarePassive { queue: &'a str },
     /// `queue.delete`.
@@ -145,14 +150,9 @@ impl<'a> Operation<'a> {
                 needs
             }
             Operation::QueueDeclare { queue, arguments } => {
-                let dead_letters = arguments
-                    .get(DEAD_LETTER_EXCHANGE)
-                    .and_then(amqp::Value::as_str);
                 let mut needs = SmallVec::from([required(Configure, Queue, queue)]);
-                if let Some(exchange) = dead_letters {
-                    needs.push(required(Read, Queue, queue));
-                    needs.push(required(Write, Exchange, exchange));
-                }
+                let access = ChosenSettings::Declared(arguments).access();
+                needs.extend(access.required_permissions(queue));
                 needs
             }
             Operation::ExchangeDelete { exchange }
@@ -160,6 +160,7 @@ impl<'a> Operation<'a> {
                 SmallVec::from([required(Configure, Exchange, exchange)])
             }
             Operation::QueueDelete { queue }
+            | Operation::QueueConfigure { queue }
             | Operation::QueuePause { queue }
             | Operation::QueueDeclarePassive { queue } => {
                 SmallVec::from([required(Configure, Queue, queue)])
@@ -251,22 +252,21 @@ impl Metadata {
         operation: &Operation<'a>,
     ) -> SmallVec<RequiredPermission<'a>, 3> {
         let mut needs = operation.required_permissions();
-        // rabbitmq: permissions for the dead-letter or alternate exchange are checked only when the
-        // queue or exchange is created.
+        // rabbitmq: permissions for the alternate exchange are checked only when the exchange is
+        // created.
         if self.exists_already(vhost, operation) {
             needs.truncate(1);
         }
         needs
     }
 
-    /// Returns whether the operation declares a queue or exchange that already exists.
+    /// Returns whether the operation declares an exchange that already exists.
     fn exists_already(&self, vhost: &VhostName, operation: &Operation<'_>) -> bool {
         let Ok(vhost) = self.vhost(vhost) else {
             return false;
         };
         match operation {
             Operation::ExchangeDeclare { exchange, .. } => vhost.exchange(exchange).is_some(),
-            Operation::QueueDeclare { queue, .. } => vhost.queue(queue).is_some(),
             _ => false,
         }
     }

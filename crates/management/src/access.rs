@@ -4,6 +4,7 @@
 //! that needs the admitted user takes a [`Caller`]. Operations on objects are then checked against
 //! the user's permissions, in the same way as over AMQP.
 
+mod effects;
 mod external;
 
 use std::net::{IpAddr, Ipv4Addr};

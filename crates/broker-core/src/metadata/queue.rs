@@ -55,6 +55,20 @@ impl Metadata {
         matches!(action, Ok(DeclareQueueAction::Create(kind)) if kind.is_replicated())
     }
 
+    /// Returns the queue that a declaration names, if it exists. This answers a user who may not create
+    /// the queue. Proposing that user's declaration would create it if it were deleted meanwhile.
+    ///
+    /// # Errors
+    /// The same as for applying the declaration.
+    // rabbitmq: the permissions for a dead-letter exchange are checked only when the queue is created
+    pub fn redeclared_queue(&self, wanted: &QueueDeclaration) -> Result<Option<Arc<QueueRecord>>> {
+        let Some(current) = self.vhost(&wanted.vhost)?.queue(wanted.queue.as_str()) else {
+            return Ok(None);
+        };
+        self.check_declare_queue(wanted)?;
+        Ok(Some(current.clone()))
+    }
+
     /// Validates a declaration in RabbitMQ's order. The channel has already checked the
     /// permissions.
     // rabbitmq: queue.declare

@@ -151,6 +151,7 @@ fn each_operation_asks_for_its_permissions_and_no_other() {
     );
     check_needs(Operation::QueueDeclarePassive { queue: "q" }, "any");
     check_needs(Operation::QueueDelete { queue: "q" }, "c");
+    check_needs(Operation::QueueConfigure { queue: "q" }, "c");
     check_needs(Operation::QueuePause { queue: "q" }, "c");
     check_needs(Operation::QueueRead { queue: "q" }, "r");
     check_needs(Operation::Publish { exchange: "x" }, "w");

@@ -1,10 +1,11 @@
 //! Routes that change an existing queue: overrides of single keys, and its arguments.
 //!
-//! Each returns the plan of its change. None destroys stored messages without consent.
+//! Each returns the plan of its change. None destroys stored messages without consent, or reads
+//! or writes what its caller may not.
 
 use axum::Json;
 use axum::extract::State;
-use broker_core::metadata::{Metadata, MetadataChange, QueueRecord};
+use broker_core::metadata::{Metadata, MetadataChange, QueueId, QueueRecord};
 use broker_core::permission::Operation;
 use broker_core::policy::{PolicyForm, PolicyScope, override_name};
 use broker_core::policy_value::PolicyValue;
@@ -94,8 +95,9 @@ async fn set_override(
         scope: PolicyScope::User,
         policy,
     };
+    let id = record.id;
     let check = move |after: &Metadata| check_override(after, &record, &key);
-    apply_with_consent(api, &query, change, check).await
+    apply_with_consent(api, &caller, id, &query, change, check).await
 }
 
 fn end_time(body: &Body) -> Result<Option<u64>> {
@@ -171,7 +173,7 @@ async fn end_override(
         scope: PolicyScope::User,
         name: name.into(),
     };
-    apply_with_consent(api, &query, change, |_| Ok(())).await
+    apply_with_consent(api, &caller, record.id, &query, change, |_| Ok(())).await
 }
 
 async fn set_arguments(
@@ -192,17 +194,14 @@ async fn set_arguments(
             arguments.insert(name.clone(), stored.clone());
         }
     }
-    let operation = Operation::QueueDeclare {
-        queue: &queue,
-        arguments: &arguments,
-    };
+    let operation = Operation::QueueConfigure { queue: &queue };
     caller.authorize(&api, &vhost, &operation).await?;
     let change = MetadataChange::SetQueueArguments {
         vhost,
         queue: record.name.clone(),
         arguments,
     };
-    apply_with_consent(api, &query, change, |_| Ok(())).await
+    apply_with_consent(api, &caller, record.id, &query, change, |_| Ok(())).await
 }
 
 async fn end_earlier_arguments(
@@ -213,35 +212,45 @@ async fn end_earlier_arguments(
 ) -> Plan {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
-    let operation = Operation::QueueDeclare {
-        queue: &queue,
-        arguments: &Default::default(),
-    };
+    let operation = Operation::QueueConfigure { queue: &queue };
     caller.authorize(&api, &vhost, &operation).await?;
     let change = MetadataChange::SetEarlierArguments {
         vhost,
         queue: record.name.clone(),
         sets: Vec::new(),
     };
-    apply_with_consent(api, &query, change, |_| Ok(())).await
+    apply_with_consent(api, &caller, record.id, &query, change, |_| Ok(())).await
 }
 
 /// Plans a change, and applies it unless the query asks for a dry run. `check` may refuse its result.
 async fn apply_with_consent(
     api: Api,
+    caller: &Caller,
+    queue: QueueId,
     query: &ListQuery,
     change: MetadataChange,
     check: impl FnOnce(&Metadata) -> Result<()> + Send + 'static,
 ) -> Plan {
     api.broker().caught_up().await;
     let (shared, planned) = (api.clone(), change.clone());
-    let plan = run_blocking(move || {
+    let (plan, before, after) = run_blocking(move || {
         let metadata = shared.broker().metadata().clone();
         let preview = Preview::of(&shared, &metadata, &planned)?;
         check(&preview.after)?;
-        preview.render(&metadata, &planned, LISTED_DEFAULT)
+        let (before, after) = (
+            metadata.queue_by_id(queue),
+            preview.after.queue_by_id(queue),
+        );
+        let (before, after) = before.zip(after).ok_or(ApiError::ObjectNotFound)?;
+        let (before, after) = (QueueRecord::clone(before), after.settings.clone());
+        let plan = preview.render(&metadata, &planned, LISTED_DEFAULT)?;
+        Ok((plan, before, after))
     })
     .await?;
+    // An administrator manages the policies of every vhost, also without permissions in it.
+    if matches!(change, MetadataChange::SetQueueArguments { .. }) || !caller.is_administrator() {
+        caller.authorize_settings(&api, &before, &after).await?;
+    }
     if query.is_true("dry_run") {
         return Ok(Json(plan));
     }

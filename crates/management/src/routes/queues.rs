@@ -405,7 +405,13 @@ async fn put(
         queue: queue.as_str(),
         arguments: &arguments,
     };
-    caller.authorize(&api, &vhost, &operation).await?;
+    let creation_refusal = caller.authorize(&api, &vhost, &operation).await.err();
+    if creation_refusal.is_some() {
+        let redeclare = Operation::QueueConfigure {
+            queue: queue.as_str(),
+        };
+        caller.authorize(&api, &vhost, &redeclare).await?;
+    }
     if let Some(node) = node
         && api.broker().cluster_node() != Some(node)
         && find(&api, &caller, &vhost, queue.as_str()).is_err()
@@ -427,6 +433,10 @@ async fn put(
         groups: 1,
         group: None,
     };
+    if let Some(refusal) = creation_refusal {
+        let existing = api.broker().metadata().redeclared_queue(&declaration)?;
+        return existing.map(|_| StatusCode::NO_CONTENT).ok_or(refusal);
+    }
     Ok(put_status(
         &api.apply(MetadataChange::DeclareQueue(declaration)).await?,
     ))

@@ -335,15 +335,17 @@ impl Channel {
         } else {
             declare.queue
         };
-        self.access
-            .authorize(
-                &self.node,
-                &Operation::QueueDeclare {
-                    queue: queue.as_str(),
-                    arguments: &declare.arguments,
-                },
-            )
-            .await?;
+        let create = Operation::QueueDeclare {
+            queue: queue.as_str(),
+            arguments: &declare.arguments,
+        };
+        let creation_refusal = self.access.authorize(&self.node, &create).await.err();
+        if creation_refusal.is_some() {
+            let redeclare = Operation::QueueConfigure {
+                queue: queue.as_str(),
+            };
+            self.access.authorize(&self.node, &redeclare).await?;
+        }
         let declaration = QueueDeclaration {
             vhost: self.vhost(),
             queue,
@@ -368,7 +370,16 @@ impl Channel {
         let change = MetadataChange::DeclareQueue(declaration);
         let mut tries = 0;
         loop {
-            let outcome = match self.apply_change(change.clone()).await {
+            let found = match (&creation_refusal, &change) {
+                (Some(refusal), MetadataChange::DeclareQueue(wanted)) => {
+                    self.existing_queue_or(wanted, refusal).map(Some)
+                }
+                _ => {
+                    let outcome = self.apply_change(change.clone()).await;
+                    outcome.map(|outcome| outcome.declared_queue().cloned())
+                }
+            };
+            let record = match found {
                 Err(Refusal::ResourceLocked { queue, .. })
                     if tries < DECLARE_TRIES_MAX && self.delete_if_orphaned(&queue).await =>
                 {
@@ -379,14 +390,11 @@ impl Channel {
                     self.note_differing_declaration(&change, true);
                     return Err(refusal);
                 }
-                outcome => outcome?,
+                found => found?,
             };
-            let record = outcome
-                .declared_queue()
-                .cloned()
-                .ok_or_else(|| Refusal::Broken {
-                    what: "queue.declare returned no queue; this is a bug, please report it".into(),
-                })?;
+            let record = record.ok_or_else(|| Refusal::Broken {
+                what: "queue.declare returned no queue; this is a bug, please report it".into(),
+            })?;
             if !record.earlier_arguments.is_empty() {
                 self.note_differing_declaration(&change, false);
             }
@@ -403,6 +411,16 @@ impl Channel {
                 declared => return declared,
             }
         }
+    }
+
+    /// Answers the declaration of a user who may not create the queue, for the reason `refusal`.
+    fn existing_queue_or(
+        &self,
+        wanted: &QueueDeclaration,
+        refusal: &Refusal,
+    ) -> Result<Arc<QueueRecord>, Refusal> {
+        let existing = self.node.engine.metadata.read().redeclared_queue(wanted)?;
+        existing.ok_or_else(|| refusal.clone())
     }
 
     /// Remembers this client for the operator, if it declares a queue with other arguments than that has.

@@ -15,12 +15,11 @@ use axum::response::Response;
 use broker::admin::{AuditScope, MessageState, QueuedMessage};
 use broker_core::audit::Action;
 use broker_core::metadata::{Feature, QueueId, QueueRecord};
-use broker_core::permission::Operation;
 use broker_core::{QueueName, Refusal, VhostName, moves};
 use management_api::{
     MoveBatch, MoveBatchWithAddress, MoveOutcome, MoveSample, MoveTarget, MovedAddress,
 };
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use super::filter::{LastDeath, matches};
@@ -165,8 +164,8 @@ async fn check_target(
         return Ok(());
     };
     let exchange = to.exchange.as_deref().unwrap_or_default();
-    let operation = Operation::Publish { exchange };
-    caller.authorize(api, vhost, &operation).await?;
+    let key = to.routing_key.as_deref();
+    caller.authorize_route(api, vhost, exchange, key).await?;
     let metadata = api.broker().metadata();
     let vhost = metadata.vhost(vhost)?;
     match (&to.queue, &to.exchange) {
@@ -225,6 +224,7 @@ impl MoveJob {
                 run_blocking(move || Ok(looking.select_batch(batch, outcome))).await?;
             outcome = updated;
             if request.dry_run {
+                let chosen = part.permitted(caller, chosen, &mut outcome).await?;
                 let samples = &mut outcome.report.samples;
                 let capacity = SAMPLES_MAX - samples.len();
                 samples.extend(chosen.iter().take(capacity).map(sample));
@@ -239,6 +239,40 @@ impl MoveJob {
         outcome.report.more = is_partial || outcome.report.examined < listed_count as u64;
         selection::pace(request, begun, outcome.report.moved).await;
         Ok(outcome)
+    }
+
+    /// Returns the messages that the caller may publish to their targets, and counts the others as
+    /// refused. In a real move, the channel that publishes them decides this.
+    async fn permitted(
+        &self,
+        caller: &Caller,
+        chosen: Vec<SelectedMessage>,
+        outcome: &mut MoveOutcome,
+    ) -> Result<Vec<SelectedMessage>> {
+        let mut decided: HashMap<Address, bool> = HashMap::new();
+        let mut permitted = Vec::new();
+        for message in chosen {
+            let to = &message.copy.to;
+            if !decided.contains_key(to) {
+                let key = String::from_utf8_lossy(&to.1);
+                let check = caller.authorize_route(&self.api, &self.vhost, &to.0, Some(&*key));
+                let is_permitted = match check.await {
+                    Ok(()) => true,
+                    Err(ApiError::Forbidden(reason)) => {
+                        outcome.add_reason(&reason);
+                        false
+                    }
+                    Err(error) => return Err(error),
+                };
+                decided.insert(to.clone(), is_permitted);
+            }
+            if decided[to] {
+                permitted.push(message);
+            } else {
+                outcome.report.refused += 1;
+            }
+        }
+        Ok(permitted)
     }
 
     /// Records a batch that was moved. Each has its own record, because a later one may fail.
