@@ -279,7 +279,8 @@ fn text(report: &MoveReport) -> String {
     } = report;
     text.push_str(&if report.dry_run {
         format!(
-            "{matched} of {} would be moved\n",
+            "{} of {} would be moved\n",
+            matched.saturating_sub(report.refused),
             count_of(examined, "messages")
         )
     } else {
