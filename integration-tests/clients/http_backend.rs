@@ -5,6 +5,7 @@ use std::process::Command;
 use integration_tests::auth_service::{AuthService, PASSWORD, ServiceMode};
 use integration_tests::connection::TIMEOUT;
 use integration_tests::http::{Answer, Http};
+use integration_tests::namesakes::expect_namesakes_separated;
 use integration_tests::{
     BrokerProcess, Channel, Connection, ConsumerSpec, Login, Properties, Publication, QueueSpec,
     Table, Value, expect_soon, own_broker, programs, request,
@@ -86,6 +87,15 @@ fn topic(key: &str, body: impl AsRef<[u8]>) -> Publication {
 }
 
 #[test]
+fn a_stored_user_and_an_external_one_with_its_name_are_strangers() {
+    own_broker(|| {
+        let fixture = Fixture::start(&[]);
+        let (http, address) = (&fixture.http, fixture.broker.address());
+        expect_namesakes_separated(http, address);
+    });
+}
+
+#[test]
 fn the_service_decides_logins_and_amqp_permissions() {
     own_broker(|| {
         let fixture = Fixture::start(&[]);
@@ -98,14 +108,6 @@ fn the_service_decides_logins_and_amqp_permissions() {
             vhost: "other".to_owned(),
             ..Login::of("ann", PASSWORD)
         }));
-
-        let _stored = Connection::open_as(fixture.broker.address(), &Login::of("ann", "stored"));
-        for verb in ["GET", "DELETE"] {
-            let answer = fixture.as_ann(verb, "/api/connections/username/ann", &Json::Null);
-            assert_eq!(answer.status, 401, "{verb}");
-        }
-        let overview = fixture.as_ann("GET", "/api/overview", &Json::Null).body;
-        assert_eq!(overview["object_totals"]["connections"], 0);
 
         let connection = fixture.connect();
         let channel = connection.channel(1);

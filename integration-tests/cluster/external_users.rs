@@ -1,18 +1,31 @@
-//! A user of an external back end has the same permissions on a queue that another node leads.
+//! A user of an external back end has the same permissions on a queue that another node leads, and
+//! owns only its own connections on other nodes.
 
 use integration_tests::QueueSpec;
 use integration_tests::auth_service::{AuthService, PASSWORD};
+use integration_tests::namesakes::expect_namesakes_separated;
 use serde_json::{Value, json};
 
 use crate::local_cluster::{NODES, TestCluster};
 
-#[test]
-fn the_leader_of_a_queue_applies_the_permissions_of_a_forwarded_request() {
-    let service = AuthService::start();
+fn start_cluster(service: &AuthService) -> TestCluster {
     let urls = service.settings();
     let mut settings = vec!["auth.backends=internal,http", "auth_http.timeout=1m"];
     settings.extend(urls.iter().map(String::as_str));
-    let cluster = TestCluster::of_nodes(NODES, &settings);
+    TestCluster::of_nodes(NODES, &settings)
+}
+
+#[test]
+fn users_with_the_same_name_are_strangers_through_another_node() {
+    let service = AuthService::start();
+    let cluster = start_cluster(&service);
+    expect_namesakes_separated(&cluster.http(2), cluster.address(1));
+}
+
+#[test]
+fn the_leader_of_a_queue_applies_the_permissions_of_a_forwarded_request() {
+    let service = AuthService::start();
+    let cluster = start_cluster(&service);
     // A stored user of the same name must not lend its permissions.
     cluster.http(1).add_user("ann", "stored", ".*", ".*", ".*");
     let home = cluster.channel(1);

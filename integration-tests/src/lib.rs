@@ -11,6 +11,7 @@ pub mod connection;
 pub mod differences;
 pub mod fixture;
 pub mod login;
+pub mod namesakes;
 pub mod ports;
 pub mod programs;
 pub mod request;

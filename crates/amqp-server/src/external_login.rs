@@ -29,6 +29,7 @@ impl ExternalLogin {
     /// Returns the user in the form that a session needs.
     pub(crate) fn session_user(&self) -> ExternalUser {
         ExternalUser {
+            backend: self.user.backend,
             tags: self.user.tags.clone(),
             expires_at_ms: self.user.expires_at_ms,
             permissions: match self.user.permissions.clone() {

@@ -80,6 +80,15 @@ impl Link {
         self.authorization.as_ref().unwrap_or(&self.authentication)
     }
 
+    /// Returns the back end that its users belong to. One whose password or permissions are stored is
+    /// that stored user.
+    fn user_backend(&self) -> &'static str {
+        if self.authorizer().name() == InternalBackend::NAME {
+            return InternalBackend::NAME;
+        }
+        self.authentication.name()
+    }
+
     /// If a back end's latest call timed out, returns what is reported while it has not answered.
     fn unresponsive_attempt(&self) -> Option<Attempt> {
         let (backend, role) = if self.authentication.is_unresponsive() {
@@ -125,6 +134,11 @@ impl Chain {
             links: supervised,
             backends,
         }
+    }
+
+    /// Returns the back end that the users of each link belong to.
+    pub(crate) fn user_backends(&self) -> impl Iterator<Item = &'static str> {
+        self.links.iter().map(Link::user_backend)
     }
 
     pub(crate) fn is_internal_only(&self) -> bool {
@@ -204,7 +218,7 @@ impl Chain {
             authenticated,
             authorized,
         };
-        let user = AuthenticatedUser::external(origin, link.authorizer());
+        let user = AuthenticatedUser::external(origin, link.user_backend(), link.authorizer());
         (Some(user), attempts)
     }
 
@@ -237,7 +251,11 @@ impl Chain {
             authenticated: authenticated.unwrap_or_else(|| old.authenticated.clone()),
             authorized: authorized.or_else(|| old.authorized.clone()),
         };
-        Ok(Some(AuthenticatedUser::external(origin, link.authorizer())))
+        Ok(Some(AuthenticatedUser::external(
+            origin,
+            link.user_backend(),
+            link.authorizer(),
+        )))
     }
 
     pub(crate) fn clear_cache(&self) {

@@ -59,6 +59,9 @@ macro_rules! name {
     };
 }
 
+/// The back end of the stored users. A user is identified by a back end and a [`UserName`].
+pub const INTERNAL_BACKEND: &str = "internal";
+
 /// The maximum length of a name or key, in bytes. This is the capacity of an AMQP short string.
 // amqp 4.2.5.3
 pub const NAME_BYTES_MAX: usize = 255;

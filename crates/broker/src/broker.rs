@@ -17,6 +17,7 @@ use broker_core::flow::ClientFlow;
 use broker_core::metadata::{
     ConnectionId, GroupId, Metadata, MetadataChange, MetadataOutcome, QueueDeleteReason,
 };
+use broker_core::names::INTERNAL_BACKEND;
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::{
     CommitDelay, CommitShards, FatalError, NodeId, ReplicaGroup, RunTurn, SoloGroup, Staging,
@@ -467,7 +468,7 @@ impl Broker {
     /// The vhost does not exist or the user has no access to it, a connection limit is reached, or
     /// memory is exhausted.
     pub fn open_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
-        self.admit_session(options, false, None)
+        self.admit_session(options, None, None)
     }
 
     /// Like [`Broker::open_session`], but if a connection limit applies, asks the other nodes for
@@ -477,7 +478,7 @@ impl Broker {
     /// The same as for [`Broker::open_session`].
     pub async fn open_client_session(&self, options: SessionOptions) -> Result<Session, Refusal> {
         let pending = self.node.count_for_connection(&options).await;
-        self.admit_session(options, false, pending)
+        self.admit_session(options, None, pending)
     }
 
     /// Like [`Broker::open_client_session`], for a user of an external back end.
@@ -495,16 +496,17 @@ impl Broker {
             authorize_vhost(&permissions, &options.user, &options.vhost).await?;
         }
         let pending = self.node.count_for_connection(&options).await;
-        let session = self.admit_session(options, user.permissions.is_some(), pending)?;
+        let session = self.admit_session(options, Some(&user), pending)?;
         session.set_external_user(user);
         Ok(session)
     }
 
-    /// Opens a session. `is_authorized` says that the user's access to the vhost has been checked.
+    /// Opens a session. If an external user has its own permissions, its access to the vhost has been
+    /// checked.
     fn admit_session(
         &self,
         options: SessionOptions,
-        is_authorized: bool,
+        external: Option<&ExternalUser>,
         pending: Option<PendingConnection<'_>>,
     ) -> Result<Session, Refusal> {
         let context = self.node.context();
@@ -518,6 +520,8 @@ impl Broker {
             Some(pending) => pending.others,
             None => self.node.connection_counts(&options),
         };
+        let is_authorized = external.is_some_and(|user| user.permissions.is_some());
+        let backend = external.map_or(INTERNAL_BACKEND, |user| user.backend);
         let metadata = self.node.engine.metadata.read();
         match options.is_operator() {
             true => metadata.vhost(&options.vhost).map(|_| ())?,
@@ -539,7 +543,9 @@ impl Broker {
         );
         let memory = context.flow.memory.connection();
         let opened = clock::now().0;
-        let shared = Arc::new(ConnectionState::new(id, options, opened, client, memory));
+        let shared = Arc::new(ConnectionState::new(
+            id, options, backend, opened, client, memory,
+        ));
         context.connections.insert(id, shared.clone());
         drop(pending);
         shared.record_open(&context.stats);

@@ -40,6 +40,9 @@ pub struct Connection {
     pub vhost: String,
     /// User.
     pub user: String,
+    /// The back end that the user's name belongs to, such as `internal` or `ldap`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_backend: Option<String>,
     /// Same as `user`.
     pub user_who_performed_action: String,
     /// SASL mechanism.
@@ -249,4 +252,7 @@ pub struct ChannelDetails {
     pub peer_port: u16,
     /// User.
     pub user: String,
+    /// The back end that the user's name belongs to, such as `internal` or `ldap`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_backend: Option<String>,
 }

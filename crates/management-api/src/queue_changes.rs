@@ -52,6 +52,9 @@ pub struct AdditivePolicy {
 pub struct EarlierDeclarations {
     /// The user.
     pub user: String,
+    /// The back end that the user's name belongs to, such as `internal` or `ldap`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_backend: Option<String>,
     /// The client-provided connection name, or else the client's IP address.
     pub client: String,
     /// The number of declarations.

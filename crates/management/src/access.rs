@@ -4,6 +4,7 @@
 //! that needs the admitted user takes a [`Caller`]. Operations on objects are then checked against
 //! the user's permissions, in the same way as over AMQP.
 
+mod client_filter;
 mod effects;
 mod external;
 
@@ -21,12 +22,14 @@ use broker::admin::AuditScope;
 use broker::{ExternalPermissions, ExternalUser, PermissionSource};
 use broker_core::audit::login_text_for_log;
 use broker_core::metadata::Metadata;
+use broker_core::names::INTERNAL_BACKEND;
 use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
 use broker_core::secrets::without_tokens;
 use broker_core::{Refusal, UserName, VhostName};
 use management_api::{OPERATOR, OPERATOR_KEY_HEADER};
 
+pub(crate) use self::client_filter::ClientFilter;
 use self::external::{ExternalCaller, OwnPermissions};
 use crate::base::time::system_ms;
 use crate::error::{ACCESS_REFUSED, ApiError, Result};
@@ -41,6 +44,12 @@ pub(crate) const HIDDEN: &str = "(hidden)";
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Caller {
     pub(crate) user: UserName,
+    /// The back end that the name belongs to. Empty if a node of release 0.5.0 has sent the caller.
+    #[serde(default)]
+    backend: String,
+    /// Whether no other back end can have a user of this name, as far as the broker knows.
+    #[serde(default)]
+    is_name_unique: bool,
     pub(crate) tags: Vec<Box<str>>,
     /// Whether the request carried the operator key, which permits everything.
     pub(crate) is_operator: bool,
@@ -54,9 +63,6 @@ pub(crate) struct Caller {
 /// The name under which the audit trail records the holder of the operator key.
 const KEY_HOLDER: &str = "(operator key)";
 
-/// A user filter that matches no connection. A login with `PLAIN` cannot carry this name.
-const NOBODY: &str = "\0";
-
 const ADMINISTRATOR: &str = "administrator";
 const MONITORING: &str = "monitoring";
 const POLICYMAKER: &str = "policymaker";
@@ -67,6 +73,8 @@ impl Caller {
     fn operator() -> Self {
         Self {
             user: UserName::new("operator"),
+            backend: INTERNAL_BACKEND.to_owned(),
+            is_name_unique: false,
             tags: vec![ADMINISTRATOR.into()],
             is_operator: true,
             is_anonymous: true,
@@ -81,8 +89,14 @@ impl Caller {
             let metadata = api.broker().metadata();
             ExternalCaller::new(user, metadata.user(&name).map(|stored| stored.tags.clone()))
         });
+        let is_name_unique = api.authenticator().user_backends().all(|other| {
+            other == user.backend
+                || (other == INTERNAL_BACKEND && api.broker().metadata().user(&name).is_none())
+        });
         Self {
             user: name,
+            backend: user.backend.to_owned(),
+            is_name_unique,
             tags: user.tags.clone(),
             is_operator: false,
             is_anonymous: false,
@@ -97,7 +111,11 @@ impl Caller {
 
     /// Returns what a session needs to know about an external user.
     pub(crate) fn external_user(&self) -> Option<ExternalUser> {
-        Some(self.external.as_ref()?.session_user(&self.tags))
+        Some(
+            self.external
+                .as_ref()?
+                .session_user(&self.backend, &self.tags),
+        )
     }
 
     fn own_permissions(&self) -> Option<&OwnPermissions> {
@@ -205,28 +223,28 @@ impl Caller {
         self.has_any_tag(&[ADMINISTRATOR])
     }
 
-    /// Returns the user whose connections the caller may see, or `None` if it may see all.
-    pub(crate) fn user_filter(&self) -> Option<&str> {
-        (!self.is_monitor()).then(|| self.own_name().unwrap_or(NOBODY))
+    /// Selects the connections that the caller may see.
+    pub(crate) fn visible_clients(&self) -> ClientFilter {
+        if self.is_monitor() {
+            return ClientFilter::default();
+        }
+        self.own_clients()
     }
 
-    /// Returns whether the caller may be told the names of this user's publishers.
-    pub(crate) fn sees_clients_of(&self, user: &str) -> bool {
-        self.is_monitor() || self.owns_connections_of(user)
+    /// Selects the caller's own connections.
+    pub(crate) fn own_clients(&self) -> ClientFilter {
+        ClientFilter::of_user(&self.backend, self.user.as_str(), self.is_name_unique)
     }
 
-    /// Returns whether the connections of this user count as the caller's own.
-    pub(crate) fn owns_connections_of(&self, user: &str) -> bool {
-        self.own_name() == Some(user)
+    /// Returns whether the caller may see the clients of this user.
+    pub(crate) fn sees_clients_of(&self, backend: Option<&str>, user: &str) -> bool {
+        self.is_monitor() || self.is_user(backend, user)
     }
 
-    /// Returns the caller's name, unless it is also the name of an unrelated stored user.
-    /// Connections record only the name, so those of the two cannot be distinguished.
-    fn own_name(&self) -> Option<&str> {
-        let external = self.external.as_ref();
-        let is_shared =
-            external.is_some_and(|user| user.own.is_some() && user.stored_tags.is_some());
-        (!is_shared).then(|| self.user.as_str())
+    /// Returns whether the caller is this user. A node of release 0.5.0 reports no back end.
+    pub(crate) fn is_user(&self, backend: Option<&str>, user: &str) -> bool {
+        self.user.as_str() == user
+            && backend.map_or(self.is_name_unique, |backend| backend == self.backend)
     }
 
     /// Returns whether the caller may see all connections, all vhosts and the nodes.
@@ -482,6 +500,8 @@ fn operator_caller(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAd
     api.auth_attempts().succeeded();
     let named = Caller {
         user: UserName::new(user),
+        backend: INTERNAL_BACKEND.to_owned(),
+        is_name_unique: false,
         tags,
         is_operator: true,
         is_anonymous: false,

@@ -80,6 +80,11 @@ impl Authenticator {
         self.ask_chain(login, CacheUse::Allowed).await.result
     }
 
+    /// Returns the back ends that a user who logs in can belong to. One may appear several times.
+    pub fn user_backends(&self) -> impl Iterator<Item = &'static str> {
+        self.chain.user_backends()
+    }
+
     /// Tries a login without the cache, and reports what each back end answered.
     pub async fn explain(&self, login: &Login) -> LoginExplanation {
         self.ask_chain(login, CacheUse::Bypassed).await

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use broker_core::names::INTERNAL_BACKEND;
 
 use super::{Authorizer, Backend, BackendError, Identity, Login};
 use crate::authenticator::{AuthRefusal, UserDirectory, UserRecord};
@@ -20,7 +21,7 @@ pub struct InternalBackend {
 
 impl InternalBackend {
     /// The back end's name in `auth.backends`.
-    pub const NAME: &'static str = "internal";
+    pub const NAME: &'static str = INTERNAL_BACKEND;
 
     /// Creates a back end that looks users up in `directory`.
     pub fn new(directory: Arc<dyn UserDirectory>) -> Self {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use broker_core::grants::{AccessRequest, Grants};
 
 use super::supervisor::Supervisor;
-use crate::backend::{Authorizer, Identity, RemoteUser};
+use crate::backend::{Authorizer, Identity, InternalBackend, RemoteUser};
 
 /// Asks a back end whether one user may do something. If the back end fails, the answer is no.
 pub type RemoteCheck =
@@ -29,6 +29,8 @@ pub enum Permissions {
 pub struct AuthenticatedUser {
     /// The user name.
     pub name: String,
+    /// The back end that the name belongs to. Users of two back ends are unrelated.
+    pub backend: &'static str,
     /// The user's tags, which control access to the HTTP API.
     pub tags: Vec<Box<str>>,
     /// When the credentials expire, in milliseconds since the Unix epoch.
@@ -52,6 +54,7 @@ impl AuthenticatedUser {
     pub(crate) fn internal(name: String, tags: Vec<Box<str>>) -> Self {
         Self {
             name,
+            backend: InternalBackend::NAME,
             tags,
             expires_at_ms: None,
             permissions: Permissions::Internal,
@@ -59,7 +62,11 @@ impl AuthenticatedUser {
         }
     }
 
-    pub(super) fn external(origin: Origin, authorizer: &Arc<Supervisor>) -> Self {
+    pub(super) fn external(
+        origin: Origin,
+        backend: &'static str,
+        authorizer: &Arc<Supervisor>,
+    ) -> Self {
         let first = &origin.authenticated;
         let second = origin.authorized.as_ref().unwrap_or(first);
         let mut tags: Vec<Box<str>> = Vec::new();
@@ -84,6 +91,7 @@ impl AuthenticatedUser {
         let name = first.user.clone();
         Self {
             name,
+            backend,
             tags,
             expires_at_ms: expiries.into_iter().flatten().min(),
             permissions,

@@ -58,6 +58,11 @@ impl ConnectionView {
         &self.0.options.user
     }
 
+    /// Returns the back end that the user's name belongs to.
+    pub fn user_backend(&self) -> &'static str {
+        self.0.user_backend
+    }
+
     /// Returns the connection's vhost.
     pub fn vhost(&self) -> &VhostName {
         &self.0.options.vhost

@@ -97,6 +97,8 @@ pub(crate) const CLIENT_NAME_BYTES_MAX: usize = 255;
 pub(crate) struct ConnectionState {
     pub(crate) id: ConnectionId,
     pub(crate) options: SessionOptions,
+    /// The back end that the user's name belongs to. Empty for a channel of another node.
+    pub(crate) user_backend: &'static str,
     pub(crate) connected_at_ms: u64,
     /// Whether the client accepts `basic.cancel` from the broker.
     pub(crate) cancel_notify: bool,
@@ -174,6 +176,7 @@ impl ConnectionState {
     pub(crate) fn new(
         id: ConnectionId,
         mut options: SessionOptions,
+        user_backend: &'static str,
         connected_at_ms: u64,
         client: ClientFlow,
         memory: ConnectionMemory,
@@ -191,6 +194,7 @@ impl ConnectionState {
         Self {
             id,
             options,
+            user_backend,
             connected_at_ms,
             cancel_notify,
             claims_to_be_link,
@@ -419,7 +423,7 @@ impl ConnectionState {
         } = &self.options;
         stats
             .events
-            .connection((*peer, *local), user, vhost, opened);
+            .connection((*peer, *local), (self.user_backend, user), vhost, opened);
         self.publish_opened_or_closed(stats, opened);
     }
 }

@@ -13,7 +13,7 @@ use super::channel_state::ChannelState;
 use crate::base::clock;
 use crate::stats::Stats;
 use crate::stats::exchange::ExchangeTraffic;
-use crate::stats::history::{Removal, RemovalCause, SINGLE_REMOVALS_MAX, Subject};
+use crate::stats::history::{Removal, RemovalCause, SINGLE_REMOVALS_MAX, Subject, qualified_user};
 
 /// The channels whose publishes are not recorded yet.
 #[derive(Default)]
@@ -54,7 +54,8 @@ impl ChannelState {
             return;
         }
         let (options, client) = (&self.connection.options, self.connection.program_name());
-        let (now, by) = (clock::now(), (options.user.as_str(), client.as_str()));
+        let user = qualified_user(self.connection.user_backend, options.user.as_str());
+        let (now, by) = (clock::now(), (user.as_str(), client.as_str()));
         for (queue, messages) in new.to_queues {
             stats.histories.add_publishes(queue, now, by, messages);
         }

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use broker_core::consequences;
 use broker_core::metadata::{MetadataChange, MetadataEvent, QueueRecord};
+use broker_core::names::INTERNAL_BACKEND;
 use broker_core::refusal::Tenant;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::unknown_arguments::{self, UnknownArgument};
@@ -95,8 +96,9 @@ impl Engine {
                 }
                 MetadataEvent::UserDeleted { user } => {
                     let refusal = Refusal::UserDeleted { user: user.clone() };
-                    self.context
-                        .close_connections(refusal, |session| session.options.user == *user);
+                    self.context.close_connections(refusal, |session| {
+                        session.user_backend == INTERNAL_BACKEND && session.options.user == *user
+                    });
                     self.forget_tenant(&Tenant::User(user.clone()));
                 }
                 MetadataEvent::UserLimitsChanged { user } => {

@@ -39,6 +39,8 @@ pub enum PermissionSource {
 /// What a session needs to know about an external user, besides the name.
 #[derive(Clone)]
 pub struct ExternalUser {
+    /// The back end that the user's name belongs to.
+    pub backend: &'static str,
     /// The user's tags. They replace those of a stored user with the same name.
     pub tags: Vec<Box<str>>,
     /// When the connection is closed, in milliseconds since the Unix epoch.

@@ -19,6 +19,8 @@ pub struct DifferingDeclaration {
     pub queue: QueueId,
     /// The client-provided connection name, or else the client's IP address.
     pub client: String,
+    /// The back end that the user's name belongs to.
+    pub user_backend: &'static str,
     /// The last one. It names the user.
     pub declaration: QueueDeclaration,
     /// Whether the last one was refused.
@@ -31,8 +33,8 @@ pub struct DifferingDeclaration {
     pub last_at: Timestamp,
 }
 
-/// The queue, the user and the client, and whether the declarations were refused.
-type Key = (QueueId, String, String, bool);
+/// The queue, the user's back end and name, the client, and whether the declarations were refused.
+type Key = (QueueId, &'static str, String, String, bool);
 
 #[derive(Default)]
 pub(crate) struct DifferingDeclarations(Mutex<BTreeMap<Key, DifferingDeclaration>>);
@@ -42,7 +44,7 @@ impl DifferingDeclarations {
         &self,
         now: Timestamp,
         queue: QueueId,
-        client: String,
+        (user_backend, client): (&'static str, String),
         declaration: &QueueDeclaration,
         was_refused: bool,
     ) {
@@ -51,7 +53,13 @@ impl DifferingDeclarations {
             return;
         }
         let user = declaration.user.as_ref().map(ToString::to_string);
-        let key = (queue, user.unwrap_or_default(), client.clone(), was_refused);
+        let key = (
+            queue,
+            user_backend,
+            user.unwrap_or_default(),
+            client.clone(),
+            was_refused,
+        );
         let mut all = self.0.lock();
         let earlier = all.remove(&key);
         if all.len() == CLIENTS_MAX
@@ -63,6 +71,7 @@ impl DifferingDeclarations {
         let recorded = DifferingDeclaration {
             queue,
             client,
+            user_backend,
             declaration: declaration.clone(),
             was_refused,
             count: earlier.as_ref().map_or(0, |own| own.count) + 1,

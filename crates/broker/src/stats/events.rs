@@ -30,6 +30,8 @@ pub struct Event {
     pub about: String,
     /// Who caused the event, if this node knows.
     pub actor: Option<Actor>,
+    /// The back end and the name of the user whose connection was opened or closed.
+    pub owner: Option<(&'static str, UserName)>,
 }
 
 /// The result of reloading the configuration, policy or certificate files.
@@ -94,18 +96,21 @@ impl EventBus {
         about: impl FnOnce() -> String,
         actor: impl FnOnce() -> Option<Actor>,
     ) {
-        if self.listeners.receiver_count() == 0 {
-            return;
-        }
-        let event = Event {
+        self.send(|| Event {
             name,
             at_ms: clock::now().0,
             vhost: vhost.cloned(),
             about: about(),
             actor: actor(),
-        };
-        // Sending fails if the last subscriber has just left.
-        let _ = self.listeners.send(event);
+            owner: None,
+        });
+    }
+
+    fn send(&self, event: impl FnOnce() -> Event) {
+        if self.listeners.receiver_count() > 0 {
+            // Sending fails if the last subscriber has just left.
+            let _ = self.listeners.send(event());
+        }
     }
 
     pub(super) fn action(&self, actor: &Actor, action: &Action) {
@@ -131,7 +136,7 @@ impl EventBus {
     pub(crate) fn connection(
         &self,
         (peer, local): (SocketAddr, SocketAddr),
-        user: &UserName,
+        (backend, user): (&'static str, &UserName),
         vhost: &VhostName,
         opened: bool,
     ) {
@@ -140,8 +145,13 @@ impl EventBus {
         } else {
             "connection.closed"
         };
-        self.emit(name, Some(vhost), || {
-            format!("{peer} -> {local} user={user}")
+        self.send(|| Event {
+            name,
+            at_ms: clock::now().0,
+            vhost: Some(vhost.clone()),
+            about: format!("{peer} -> {local} user={user}"),
+            actor: AuditScope::current().map(|scope| scope.actor()),
+            owner: Some((backend, user.clone())),
         });
     }
 

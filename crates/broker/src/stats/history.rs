@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub use self::publishers::Publisher;
+pub(crate) use self::publishers::qualified_user;
 use self::publishers::{PublisherCount, PublisherList, window_start};
 pub(crate) use self::removals::{DESTINATIONS_MAX, SINGLE_REMOVALS_MAX};
 use self::removals::{Entry, RemovalList};

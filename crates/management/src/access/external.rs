@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
+use auth::backend::oauth2::OAuth2Backend;
+use auth::backend::{HttpBackend, InternalBackend, LdapBackend};
 use auth::{AuthenticatedUser, Permissions};
 use broker::{ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
 use broker_core::VhostName;
@@ -13,6 +15,13 @@ use serde::{Deserialize, Serialize};
 
 /// How many vhosts a server is asked about at the same time.
 const CONCURRENT_VHOST_CHECKS: usize = 16;
+
+const BACKENDS: [&str; 4] = [
+    InternalBackend::NAME,
+    LdapBackend::NAME,
+    HttpBackend::NAME,
+    OAuth2Backend::NAME,
+];
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ExternalCaller {
@@ -52,8 +61,11 @@ impl ExternalCaller {
     }
 
     /// Returns the user for a session that lasts for one request.
-    pub(super) fn session_user(&self, tags: &[Box<str>]) -> ExternalUser {
+    pub(super) fn session_user(&self, backend: &str, tags: &[Box<str>]) -> ExternalUser {
+        // A node of release 0.5.0 forwards a caller without its back end.
+        let known = BACKENDS.into_iter().find(|name| *name == backend);
         ExternalUser {
+            backend: known.unwrap_or_default(),
             tags: tags.to_vec(),
             expires_at_ms: None,
             permissions: self.own.as_ref().map(OwnPermissions::source),

@@ -27,6 +27,7 @@ use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::access::ClientFilter;
 use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
 use crate::state::Api;
@@ -51,8 +52,9 @@ pub(crate) trait Query: Into<PeerRequest> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PeerRequest {
     pub(crate) question: PeerQuery,
-    /// Limits the response to this user's connections; `None` means all users.
-    pub(crate) user: Option<String>,
+    /// Limits the response to these connections.
+    #[serde(flatten)]
+    pub(crate) clients: ClientFilter,
     /// The query string of the HTTP request, which controls how rows are rendered.
     pub(crate) query: ListQuery,
     /// Who made the HTTP request.
@@ -64,7 +66,7 @@ impl PeerRequest {
     fn new(question: PeerQuery) -> Self {
         Self {
             question,
-            user: None,
+            clients: ClientFilter::default(),
             query: ListQuery::default(),
             actor: AuditScope::current().map(|scope| scope.actor()),
         }

@@ -28,6 +28,7 @@ pub(crate) fn local(api: &Api, queue: QueueId) -> Vec<EarlierDeclarations> {
             .user
             .map(|user| user.to_string())
             .unwrap_or_default();
+        shown.user_backend = Some(own.user_backend.to_owned());
         shown.client = own.client;
         shown.declarations = own.count;
         shown.last_at_ms = to_wall_ms(own.last_at.0);
@@ -42,7 +43,8 @@ pub(crate) fn merge(mut all: Vec<EarlierDeclarations>) -> Vec<EarlierDeclaration
     let mut merged: Vec<EarlierDeclarations> = Vec::new();
     for entry in all {
         let is_same = |own: &&mut EarlierDeclarations| {
-            (&own.user, &own.client) == (&entry.user, &entry.client)
+            (&own.user, &own.user_backend, &own.client)
+                == (&entry.user, &entry.user_backend, &entry.client)
         };
         match merged.iter_mut().find(is_same) {
             Some(known) => known.declarations += entry.declarations,

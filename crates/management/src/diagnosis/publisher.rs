@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::alarms::blocking_alarms;
-use crate::access::Caller;
+use crate::access::{Caller, ClientFilter};
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
 use crate::cluster::peers::{self, Query, queries};
@@ -66,16 +66,17 @@ impl Query for queries::Publishers {
 /// # Errors
 /// Nothing matches, or the name is only a part of the names of several connections.
 pub(crate) async fn diagnose(api: &Api, caller: &Caller, name: String) -> Result<PublisherWhy> {
-    let user = caller.user_filter().map(str::to_owned);
+    let clients = caller.visible_clients();
     let question = queries::Publishers {
         name: name.clone(),
-        user: user.clone(),
+        user: clients.user.clone(),
+        clients: clients.clone(),
     };
     let replies = peers::ask_all(api, question).await;
     let unreported = replies.reachable_silent_names();
     let mut parts: Vec<Matches> = replies.partial().into_iter().flatten().collect();
     let own = api.clone();
-    let local = run_blocking(move || Ok(local_matches(&own, &name, user.as_deref())));
+    let local = run_blocking(move || Ok(local_matches(&own, &name, &clients)));
     parts.push(local.await?);
     choose(parts, &unreported)
 }
@@ -85,6 +86,7 @@ pub(super) async fn hold_reasons(api: &Api, client: &str, node: Option<&str>) ->
     let question = queries::Publishers {
         name: client.to_owned(),
         user: None,
+        clients: ClientFilter::default(),
     };
     let mut others = api.broker().cluster_nodes().into_iter();
     let mut parts = match others.find(|it| Some(&*it.name) == node && it.name != api.node()) {
@@ -93,7 +95,9 @@ pub(super) async fn hold_reasons(api: &Api, client: &str, node: Option<&str>) ->
         None => peers::ask_all(api, question).await.partial(),
     };
     let (api, client) = (api.clone(), client.to_owned());
-    parts.extend(run_blocking(move || Ok([local_matches(&api, &client, None)])).await);
+    parts.extend(
+        run_blocking(move || Ok([local_matches(&api, &client, &ClientFilter::default())])).await,
+    );
     let parts = parts.into_iter().flatten();
     let exact = parts.filter(|part| part.exactness == Some(Exactness::Connection));
     let diagnoses = exact.flat_map(|part| part.diagnoses);
@@ -135,11 +139,10 @@ fn choose(parts: Vec<Matches>, unreported: &[String]) -> Result<PublisherWhy> {
     Ok(why)
 }
 
-/// Returns this node's matches, limited to one user's connections unless `user` is `None`. Call it
-/// on the blocking pool.
-pub(crate) fn local_matches(api: &Api, name: &str, user: Option<&str>) -> Matches {
+/// Returns this node's matches among the selected connections. Call it on the blocking pool.
+pub(crate) fn local_matches(api: &Api, name: &str, clients: &ClientFilter) -> Matches {
     let mut connections = api.broker().connections();
-    connections.retain(|connection| user.is_none_or(|user| connection.user().as_str() == user));
+    connections.retain(|connection| clients.matches(connection));
     let mut found = Vec::new();
     for connection in connections {
         if let Some((exactness, channels)) = matching_channels(&connection, name) {

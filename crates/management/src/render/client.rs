@@ -38,6 +38,7 @@ pub(crate) fn connection(api: &Api, view: &ConnectionView, histories: HistoryRan
         state: state(view, api.broker().is_alarmed()).to_owned(),
         vhost: view.vhost().to_string(),
         user: view.user().to_string(),
+        user_backend: Some(view.user_backend().to_owned()),
         user_who_performed_action: view.user().to_string(),
         auth_mechanism: view.mechanism().to_owned(),
         connected_at: to_wall_ms(view.connected_at_ms()),
@@ -182,6 +183,7 @@ pub(crate) fn channel_details(channel: &ChannelView, node: &str) -> ChannelDetai
         peer_host: peer.ip().to_string(),
         peer_port: peer.port(),
         user: connection.user().to_string(),
+        user_backend: Some(connection.user_backend().to_owned()),
     }
 }
 

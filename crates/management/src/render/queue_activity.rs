@@ -8,6 +8,7 @@ use management_api::{QueuePublisher, WaitBucket, WaitTimes};
 pub(crate) fn queue_publisher(publisher: Publisher) -> QueuePublisher {
     let mut rendered = QueuePublisher::default();
     rendered.user = publisher.user;
+    rendered.user_backend = Some(publisher.user_backend);
     rendered.client = publisher.client;
     rendered.messages = publisher.messages;
     rendered.last_at_ms = to_wall_ms(publisher.last_at.0);

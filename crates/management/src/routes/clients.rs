@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::RouteTable;
 use super::consumers;
-use crate::access::Caller;
+use crate::access::{Caller, ClientFilter};
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
 use crate::cluster::peers::queries;
@@ -88,18 +88,20 @@ const NOT_OWNER_REASON: &str = "User not authorised to access object";
 const LISTED_AFTER_MS: u64 = 250;
 
 /// Returns this node's connections, for one user or for all.
-fn local_views(api: &Api, user: Option<&str>) -> Vec<ConnectionView> {
+fn local_views(api: &Api, clients: &ClientFilter) -> Vec<ConnectionView> {
     let mut views = api.broker().connections();
-    if let Some(user) = user {
-        views.retain(|view| view.user().as_str() == user);
-    }
+    views.retain(|view| clients.matches(view));
     views
 }
 
 /// Renders this node's connections for a peer's query.
-pub(crate) fn local_connections(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
+pub(crate) fn local_connections(
+    api: &Api,
+    clients: &ClientFilter,
+    query: &ListQuery,
+) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
-    let views = local_views(api, user).into_iter();
+    let views = local_views(api, clients).into_iter();
     let rendered = views.map(|view| render::json(&render::connection(api, &view, histories)));
     rendered.collect()
 }
@@ -107,7 +109,7 @@ pub(crate) fn local_connections(api: &Api, user: Option<&str>, query: &ListQuery
 /// Renders the connection with this name, if it is on this node.
 pub(crate) fn local_connection(api: &Api, name: &str, query: &ListQuery) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
-    let views = local_views(api, None).into_iter();
+    let views = api.broker().connections().into_iter();
     views
         .filter(|view| view.name() == name)
         .map(|view| render::json(&render::connection(api, &view, histories)))
@@ -115,9 +117,9 @@ pub(crate) fn local_connection(api: &Api, name: &str, query: &ListQuery) -> Vec<
 }
 
 /// Renders this node's channels for a peer's query.
-pub(crate) fn local_channels(api: &Api, user: Option<&str>, query: &ListQuery) -> Vec<Value> {
+pub(crate) fn local_channels(api: &Api, clients: &ClientFilter, query: &ListQuery) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
-    let views = local_views(api, user);
+    let views = local_views(api, clients);
     let channels = views.iter().flat_map(ConnectionView::channels);
     let rendered = channels.map(|view| render::json(&render::channel(api, &view, histories)));
     rendered.collect()
@@ -155,15 +157,15 @@ struct VisibleClients {
 async fn check_remote_samples(
     api: &Api,
     kind: ClientKind,
-    user: Option<&str>,
+    clients: &ClientFilter,
     query: &ListQuery,
 ) -> Result<()> {
     let histories = HistoryRanges::of(api, query)?;
     if !histories.is_requested() {
         return Ok(());
     }
-    let user = user.map(str::to_owned);
-    let replies = peers::ask_all(api, queries::Summary { user }).await;
+    let clients = clients.clone();
+    let replies = peers::ask_all(api, queries::Summary { clients }).await;
     let counts = replies.partial().into_iter().map(|[node]| match kind {
         ClientKind::Connections => node.connections,
         ClientKind::Channels => node.channels,
@@ -181,24 +183,20 @@ enum ClientKind {
 async fn remote_clients(
     api: &Api,
     kind: ClientKind,
-    user: Option<&str>,
+    clients: &ClientFilter,
     query: &ListQuery,
 ) -> Replies<Vec<Value>> {
-    let (user, query) = (user.map(str::to_owned), query.clone());
+    let (clients, query) = (clients.clone(), query.clone());
     match kind {
-        ClientKind::Connections => peers::ask_all(api, queries::Connections { user, query }).await,
-        ClientKind::Channels => peers::ask_all(api, queries::Channels { user, query }).await,
+        ClientKind::Connections => {
+            peers::ask_all(api, queries::Connections { clients, query }).await
+        }
+        ClientKind::Channels => peers::ask_all(api, queries::Channels { clients, query }).await,
     }
 }
 
-async fn remote_connections_of(api: &Api, user: &str) -> Replies<Vec<Value>> {
-    remote_clients(
-        api,
-        ClientKind::Connections,
-        Some(user),
-        &ListQuery::default(),
-    )
-    .await
+async fn remote_connections_of(api: &Api, clients: &ClientFilter) -> Replies<Vec<Value>> {
+    remote_clients(api, ClientKind::Connections, clients, &ListQuery::default()).await
 }
 
 /// Collects the caller's own clients, or all clients for a monitoring user.
@@ -208,10 +206,10 @@ async fn visible_clients(
     kind: ClientKind,
     query: &ListQuery,
 ) -> Result<VisibleClients> {
-    let user = caller.user_filter();
-    check_remote_samples(api, kind, user, query).await?;
-    let replies = remote_clients(api, kind, user, query).await;
-    let (mut local_rows, now_ms) = (local_views(api, user), now_ms());
+    let clients = &caller.visible_clients();
+    check_remote_samples(api, kind, clients, query).await?;
+    let replies = remote_clients(api, kind, clients, query).await;
+    let (mut local_rows, now_ms) = (local_views(api, clients), now_ms());
     local_rows.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
     Ok(VisibleClients {
         local: local_rows,
@@ -303,16 +301,31 @@ async fn find_connection(
             ClientRow::Remote(only_row(replies, required)?)
         }
     };
-    if !caller.is_monitor() && !caller.owns_connections_of(user_of(&row)) {
+    if !caller.is_monitor() && !is_own(caller, &row) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     Ok(row)
 }
 
-fn user_of(row: &ClientRow<ConnectionView>) -> &str {
+fn is_own(caller: &Caller, row: &ClientRow<ConnectionView>) -> bool {
     match row {
-        ClientRow::Local(_, view) => view.user().as_str(),
-        ClientRow::Remote(rendered) => rendered["user"].as_str().unwrap_or_default(),
+        ClientRow::Local(_, view) => caller.own_clients().matches(view),
+        ClientRow::Remote(rendered) => caller.is_user(
+            rendered["user_backend"].as_str(),
+            rendered["user"].as_str().unwrap_or_default(),
+        ),
+    }
+}
+
+/// Selects the connections under a user name: those of all back ends for a caller that may act on any,
+/// and otherwise only the caller's own.
+fn clients_named(caller: &Caller, user: &str, may_act_on_any: bool) -> Result<ClientFilter> {
+    if may_act_on_any {
+        Ok(ClientFilter::named(user))
+    } else if caller.user.as_str() == user {
+        Ok(caller.own_clients())
+    } else {
+        Err(ApiError::NotAuthorised(NOT_OWNER_REASON))
     }
 }
 
@@ -339,7 +352,7 @@ fn reason(headers: &HeaderMap) -> String {
 
 /// Closes a connection of this node.
 pub(crate) async fn close_local(api: &Api, name: &str, reason: &str) {
-    let mut views = local_views(api, None);
+    let mut views = api.broker().connections();
     views.retain(|view| view.name() == name);
     close(api, &views, reason).await;
 }
@@ -389,7 +402,7 @@ async fn close_connection(
 ) -> Result<StatusCode> {
     let plain = ListQuery::default();
     let found = find_connection(&api, &caller, &name, &plain, Required::All).await?;
-    if !caller.is_administrator() && !caller.owns_connections_of(user_of(&found)) {
+    if !caller.is_administrator() && !is_own(&caller, &found) {
         return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
     }
     match found {
@@ -405,12 +418,10 @@ async fn connections_of_user(
     query: ListQuery,
     State(api): State<Api>,
 ) -> Result<Response> {
-    if !caller.is_monitor() && !caller.owns_connections_of(&user) {
-        return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
-    }
-    let local = local_views(&api, Some(&user)).into_iter();
+    let clients = clients_named(&caller, &user, caller.is_monitor())?;
+    let local = local_views(&api, &clients).into_iter();
     let local = local.map(|view| render::json(&render::user_connection(&view, api.node())));
-    let remote = remote_connections_of(&api, &user).await.partial_rows();
+    let remote = remote_connections_of(&api, &clients).await.partial_rows();
     let remote = remote.iter().map(|rendered| {
         json!({
             "name": rendered["name"],
@@ -429,12 +440,10 @@ async fn close_connections_of_user(
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    if !caller.is_administrator() && !caller.owns_connections_of(&user) {
-        return Err(ApiError::NotAuthorised(NOT_OWNER_REASON));
-    }
+    let clients = clients_named(&caller, &user, caller.is_administrator())?;
     let reason = reason(&headers);
-    close(&api, &local_views(&api, Some(&user)), &reason).await;
-    let replies = remote_connections_of(&api, &user).await;
+    close(&api, &local_views(&api, &clients), &reason).await;
+    let replies = remote_connections_of(&api, &clients).await;
     let complete = replies.require_all();
     for rendered in replies.partial_rows() {
         close_remote(&api, &rendered, &reason).await?;
@@ -469,10 +478,11 @@ async fn channels_of_connection(
     match find_connection(&api, &caller, &name, &query, Required::Reachable).await? {
         ClientRow::Local(_, view) => local_rows.push(view),
         ClientRow::Remote(connection) => {
-            check_remote_samples(&api, ClientKind::Channels, None, &query).await?;
+            let clients = ClientFilter::default();
+            check_remote_samples(&api, ClientKind::Channels, &clients, &query).await?;
             let node = node_of(&api, &connection)?;
             let question = queries::Channels {
-                user: None,
+                clients,
                 query: query.clone(),
             };
             remote_rows = peers::ask(&api, node, question).await?;
@@ -507,14 +517,14 @@ async fn channel(
     State(api): State<Api>,
 ) -> Result<Response> {
     HistoryRanges::of(&api, &query)?;
-    let user = caller.user_filter();
-    let local = local_channel(&api, user, &name, &query).pop();
+    let clients = &caller.visible_clients();
+    let local = local_channel(&api, clients, &name, &query).pop();
     let mut rendered = match local {
         Some(rendered) => rendered,
         None => {
             let question = queries::Channel {
                 name: name.clone(),
-                user: user.map(str::to_owned),
+                clients: clients.clone(),
                 query: query.clone(),
             };
             only_row(peers::ask_all(&api, question).await, Required::Reachable)?
@@ -529,11 +539,11 @@ async fn channel(
 /// Renders the channel with this name, if it is on this node.
 pub(crate) fn local_channel(
     api: &Api,
-    user: Option<&str>,
+    clients: &ClientFilter,
     name: &str,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let local = local_views(api, user);
+    let local = local_views(api, clients);
     let mut local = local.iter().flat_map(ConnectionView::channels);
     let found = local.find(|view| view.name() == name);
     let rendered = found.map(|view| {

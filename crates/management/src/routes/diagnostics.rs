@@ -80,13 +80,13 @@ async fn diagnose_queue(
             Some(queue_reports::earlier_declarations(&api, record.id).await);
     }
     // The counts stay, so that the caller's own clients do not seem to be the only ones.
-    let publishers = rendered
-        .publishers
-        .iter_mut()
-        .map(|own| (&mut own.user, &mut own.client));
+    let publishers = rendered.publishers.iter_mut();
+    let publishers = publishers.map(|own| (&mut own.user_backend, &mut own.user, &mut own.client));
     let declarers = rendered.earlier_declarations.iter_mut().flatten();
-    for (user, client) in publishers.chain(declarers.map(|own| (&mut own.user, &mut own.client))) {
-        if !caller.sees_clients_of(user) {
+    let declarers = declarers.map(|own| (&mut own.user_backend, &mut own.user, &mut own.client));
+    for (backend, user, client) in publishers.chain(declarers) {
+        if !caller.sees_clients_of(backend.as_deref(), user) {
+            *backend = None;
             HIDDEN.clone_into(user);
             HIDDEN.clone_into(client);
         }

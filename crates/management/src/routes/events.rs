@@ -148,10 +148,9 @@ fn password_hash_of(api: &Api, caller: &Caller) -> Option<Box<str>> {
 
 /// Returns whether the event concerns a connection that the caller's list of connections leaves out.
 fn is_of_hidden_connection(event: &Event, caller: &Caller) -> bool {
-    // The description is the two addresses, followed by the user where the event names one.
     let is_own = || {
-        let described = event.about.split_once(" user=");
-        described.is_some_and(|(_, user)| caller.owns_connections_of(user))
+        let owner = event.owner.as_ref();
+        owner.is_some_and(|(backend, user)| caller.is_user(Some(*backend), user.as_str()))
     };
     event.name.starts_with("connection.") && !caller.is_monitor() && !is_own()
 }

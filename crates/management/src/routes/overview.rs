@@ -18,7 +18,7 @@ use management_api::{
 use serde_json::{Map, Value, json};
 
 use super::RouteTable;
-use crate::access::Caller;
+use crate::access::{Caller, ClientFilter};
 use crate::base::blocking::run_blocking;
 use crate::cluster::peers::queries::{self, NodeSummary};
 use crate::cluster::peers::{self, TrafficSelection};
@@ -57,8 +57,8 @@ async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> R
     let histories = HistoryRanges::of_node(&api, &query)?;
     let selection = TrafficSelection::Total(visible_vhosts(&caller, &api));
     let traffic = ClusterTraffic::gather(&api, selection, &query);
-    let user = caller.user_filter().map(str::to_owned);
-    let summaries = peers::ask_all(&api, queries::Summary { user });
+    let clients = caller.visible_clients();
+    let summaries = peers::ask_all(&api, queries::Summary { clients });
     let (traffic, summaries) = futures::future::join(traffic, summaries).await;
     let traffic = traffic?;
     run_blocking(move || {
@@ -146,9 +146,9 @@ fn cluster_tags(api: &Api) -> Value {
 }
 
 /// Returns this node's part of the overview, with the clients of one user or of all.
-pub(crate) fn local_summary(api: &Api, user: Option<&str>) -> NodeSummary {
+pub(crate) fn local_summary(api: &Api, clients: &ClientFilter) -> NodeSummary {
     let connections = api.broker().connections().into_iter();
-    let own = connections.filter(|view| user.is_none_or(|user| view.user().as_str() == user));
+    let own = connections.filter(|view| clients.matches(view));
     let channels: Vec<usize> = own.map(|view| view.channel_count()).collect();
     NodeSummary {
         connections: channels.len(),
@@ -183,7 +183,7 @@ fn totals(caller: &Caller, api: &Api) -> (ObjectTotals, QueueCounts) {
         }
     }
     objects.consumers = usize::try_from(counts.consumers).unwrap_or(usize::MAX);
-    add_clients(&mut objects, &local_summary(api, caller.user_filter()));
+    add_clients(&mut objects, &local_summary(api, &caller.visible_clients()));
     (objects, counts)
 }
 

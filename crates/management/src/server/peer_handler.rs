@@ -5,6 +5,7 @@ use broker_core::audit::{Actor, Interface};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
+use crate::access::ClientFilter;
 use crate::cluster::links;
 use crate::cluster::peers::delegation;
 use crate::cluster::peers::{PeerQuery, PeerRequest, Query, queries};
@@ -58,7 +59,7 @@ fn reply<Q: Query>(value: Q::Reply) -> Option<Bytes> {
 async fn handle_request(api: Api, request: PeerRequest) -> Option<Bytes> {
     let PeerRequest {
         question,
-        user,
+        clients,
         query,
         actor: _,
     } = request;
@@ -85,7 +86,7 @@ async fn handle_request(api: Api, request: PeerRequest) -> Option<Bytes> {
         }
         _ => {}
     }
-    let handle = move || handle_blocking(&api, question, user.as_deref(), &query);
+    let handle = move || handle_blocking(&api, question, &clients, &query);
     tokio::task::spawn_blocking(handle).await.ok()?
 }
 
@@ -93,22 +94,22 @@ async fn handle_request(api: Api, request: PeerRequest) -> Option<Bytes> {
 fn handle_blocking(
     api: &Api,
     question: PeerQuery,
-    user: Option<&str>,
+    clients: &ClientFilter,
     query: &ListQuery,
 ) -> Option<Bytes> {
     match question {
         PeerQuery::Node => reply::<queries::Node>([routes::nodes::local_node_json(api, query)]),
         PeerQuery::Connections => {
-            reply::<queries::Connections>(routes::clients::local_connections(api, user, query))
+            reply::<queries::Connections>(routes::clients::local_connections(api, clients, query))
         }
         PeerQuery::Channels => {
-            reply::<queries::Channels>(routes::clients::local_channels(api, user, query))
+            reply::<queries::Channels>(routes::clients::local_channels(api, clients, query))
         }
         PeerQuery::Connection(name) => {
             reply::<queries::Connection>(routes::clients::local_connection(api, &name, query))
         }
         PeerQuery::Channel(name) => {
-            reply::<queries::Channel>(routes::clients::local_channel(api, user, &name, query))
+            reply::<queries::Channel>(routes::clients::local_channel(api, clients, &name, query))
         }
         PeerQuery::Consumers(which) => {
             reply::<queries::Consumers>(routes::consumers::local_reports(api, &which))
@@ -122,7 +123,7 @@ fn handle_blocking(
             reply::<queries::ClearAuthCache>([true])
         }
         PeerQuery::Summary => {
-            reply::<queries::Summary>([routes::overview::local_summary(api, user)])
+            reply::<queries::Summary>([routes::overview::local_summary(api, clients)])
         }
         PeerQuery::DelayedMessages => {
             reply::<queries::DelayedMessages>(delayed_counts::local_counts(api))
@@ -162,7 +163,10 @@ fn handle_blocking(
         PeerQuery::MemoryTree => reply::<queries::MemoryTree>([memory_tree(api)]),
         PeerQuery::Disk(queues) => reply::<queries::Disk>([routes::disk::local_disk(api, queues)]),
         PeerQuery::Publishers { name, user } => {
-            reply::<queries::Publishers>([publisher::local_matches(api, &name, user.as_deref())])
+            // Release 0.5.0 names the user only in the question.
+            let mut clients = clients.clone();
+            clients.user = user;
+            reply::<queries::Publishers>([publisher::local_matches(api, &name, &clients)])
         }
         PeerQuery::Scrub { start } => {
             reply::<queries::Scrub>([routes::scrub::run_local(api, start)])

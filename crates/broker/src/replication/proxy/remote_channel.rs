@@ -138,7 +138,7 @@ impl RemoteOutbox {
         // Flow-control signals are sent by the node that has the client's socket.
         let client = ClientFlow::default();
         let (memory, opened) = (flow.memory.connection(), clock::now().0);
-        let session = ConnectionState::new(ConnectionId(id.0), options, opened, client, memory);
+        let session = ConnectionState::new(ConnectionId(id.0), options, "", opened, client, memory);
         let bounds = flow.options.bounds;
         Arc::new(ChannelState::new(id, number, Arc::new(session), bounds))
     }

@@ -433,7 +433,10 @@ impl Channel {
         {
             let (stats, client) = (
                 &self.node.context().stats,
-                self.state.connection.program_name(),
+                (
+                    self.state.connection.user_backend,
+                    self.state.connection.program_name(),
+                ),
             );
             stats
                 .declarations

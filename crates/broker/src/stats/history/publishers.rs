@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use broker_core::Timestamp;
+use broker_core::names::INTERNAL_BACKEND;
 use serde::{Deserialize, Serialize};
 
 use super::{RunId, text_bytes};
@@ -17,11 +18,16 @@ const SHOWN_MAX: usize = 10;
 const PERIOD_MS: u64 = 300_000;
 const PAST_PERIODS: u64 = 12;
 
+/// A login with `PLAIN` cannot have this in its name, and neither can an external user.
+const BACKEND_SEPARATOR: char = '\0';
+
 /// The connections with one user and one name that have published to a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publisher {
     /// The user.
     pub user: String,
+    /// The back end that the user's name belongs to.
+    pub user_backend: String,
     /// The client-provided connection name, or else the client's IP address.
     pub client: String,
     /// The messages that were routed to the queue, whether or not it accepted them.
@@ -36,6 +42,7 @@ pub(super) struct PublisherCount {
     pub(super) run: RunId,
     /// The number of that run's latest change to this count.
     pub(super) change: u64,
+    /// The result of [`qualified_user`].
     user: String,
     client: String,
     last_at: Timestamp,
@@ -55,6 +62,15 @@ impl PublisherCount {
         let periods = self.periods.capacity() * size_of::<(Timestamp, u64)>();
         size_of::<Self>() + text_bytes(&self.user) + text_bytes(&self.client) + periods
     }
+}
+
+/// Returns the text under which a user is counted. An external user's ends with its back end, because
+/// the format between nodes has only one field for both.
+pub(crate) fn qualified_user(backend: &str, user: &str) -> String {
+    if backend == INTERNAL_BACKEND {
+        return user.to_owned();
+    }
+    format!("{user}{BACKEND_SEPARATOR}{backend}")
 }
 
 /// Returns the start of the oldest period that still counts.
@@ -144,10 +160,13 @@ impl PublisherList {
     pub(super) fn largest(&self) -> Vec<Publisher> {
         let mut sums = BTreeMap::new();
         for count in &self.counts {
+            let parts = count.user.rsplit_once(BACKEND_SEPARATOR);
+            let (user, backend) = parts.unwrap_or((count.user.as_str(), INTERNAL_BACKEND));
             let sum = sums
                 .entry((&count.user, &count.client))
                 .or_insert_with(|| Publisher {
-                    user: count.user.clone(),
+                    user: user.to_owned(),
+                    user_backend: backend.to_owned(),
                     client: count.client.clone(),
                     messages: 0,
                     last_at: count.last_at,

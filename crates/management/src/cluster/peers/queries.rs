@@ -20,6 +20,7 @@ use super::{
     ConsumerFilter, NodeAction, PeerRequest, ProblemFilter, Query, QueueOperation, ScanRequest,
     TrafficSelection,
 };
+use crate::access::ClientFilter;
 use crate::http::list::ListQuery;
 
 /// The timeout of queries whose work may read every queue.
@@ -97,19 +98,20 @@ queries! {
     Permission (ticket: Ticket, request: AccessRequest<'static>) => [bool; 1], PERMISSION_TIMEOUT;
 
     /// Asks for the node's connections, of one user or of all.
-    Connections [user: Option<String>, query: ListQuery] => Vec<Value>;
+    Connections [clients: ClientFilter, query: ListQuery] => Vec<Value>;
     /// Asks for the node's channels, of one user or of all.
-    Channels [user: Option<String>, query: ListQuery] => Vec<Value>;
+    Channels [clients: ClientFilter, query: ListQuery] => Vec<Value>;
     /// Asks for the connection with this name. A node that does not have it sends no row.
     Connection (name: String) [query: ListQuery] => Vec<Value>;
     /// Asks for the channel with this name. A node that does not have it sends no row.
-    Channel (name: String) [user: Option<String>, query: ListQuery] => Vec<Value>;
+    Channel (name: String) [clients: ClientFilter, query: ListQuery] => Vec<Value>;
     /// Closes the connection with this name, if it is still open.
     Close { name: String, reason: String } => [(); 0];
     /// Asks for the node's part of the overview, with the clients of one user or of all.
-    Summary as "ClientTotals" [user: Option<String>] => [NodeSummary; 1];
-    /// Asks for a node's channels that match a name, of one user or of all.
-    Publishers { name: String, user: Option<String> };
+    Summary as "ClientTotals" [clients: ClientFilter] => [NodeSummary; 1];
+    /// Asks for a node's channels that match a name, of one user or of all. Release 0.5.0 reads `user`
+    /// in place of `clients`.
+    Publishers { name: String, user: Option<String> } [clients: ClientFilter];
     /// Asks what a node knows about the consumers of the selected queues.
     Consumers (filter: ConsumerFilter);
     /// Asks what a node has counted of the selected objects.
@@ -190,9 +192,23 @@ mod tests {
         fn sent(query: impl Query) -> String {
             serde_json::to_string(&query.into().question).expect("JSON")
         }
-        assert_eq!(sent(Summary { user: None }), r#""ClientTotals""#);
+        assert_eq!(
+            sent(Summary {
+                clients: ClientFilter::default()
+            }),
+            r#""ClientTotals""#
+        );
         assert_eq!(sent(Disk { queues_max: 3 }), r#"{"Disk":3}"#);
         assert_eq!(sent(Scrub { start: true }), r#"{"Scrub":{"start":true}}"#);
+    }
+
+    #[test]
+    fn a_request_has_its_user_where_release_0_5_0_has_it() {
+        let clients = ClientFilter::named("ann");
+        let sent = serde_json::to_value(PeerRequest::from(Summary { clients })).expect("JSON");
+        assert_eq!(sent["user"], "ann");
+        let read: PeerRequest = serde_json::from_str(&sent.to_string()).expect("a request");
+        assert_eq!(read.clients.user.as_deref(), Some("ann"));
     }
 
     #[test]

@@ -96,7 +96,7 @@ pub(super) fn hide_publisher(caller: &Caller, found: &mut FoundMessage) {
     let channel = &mut found.details.channel_details;
     if found.state == "blocked"
         && channel
-            .take_if(|own| !caller.sees_clients_of(&own.user))
+            .take_if(|own| !caller.sees_clients_of(own.user_backend.as_deref(), &own.user))
             .is_some()
         && let Some(client) = found.client.replace(HIDDEN.to_owned())
     {

@@ -101,13 +101,14 @@ pub(super) fn add(
     }
 }
 
-/// Returns whether the caller has requested a purge or a discard, whose entry names a user.
+/// Returns whether the caller has requested a purge or a discard, whose entry names a user. That
+/// entry tells a namesake nothing but its own name.
 fn is_own_request(search: &Search, cause: RemovalCause, user: &str) -> bool {
     let is_request = matches!(
         cause.reason(),
         Some(RemovalReason::Purged | RemovalReason::DiscardedByOperator)
     );
-    is_request && search.caller.owns_connections_of(user)
+    is_request && search.caller.user.as_str() == user
 }
 
 fn render_removal(object: &Object, removal: Removal, is_certain: bool) -> FoundRemoval {

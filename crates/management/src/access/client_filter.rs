@@ -1,0 +1,72 @@
+//! Selects connections by their user, on this node and in queries to other nodes.
+
+use broker::admin::ConnectionView;
+use serde::{Deserialize, Serialize};
+
+/// A user name that matches no connection. A login with `PLAIN` cannot carry it.
+const NOBODY: &str = "\0";
+
+/// The default selects all connections. Field names are part of the format between nodes.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ClientFilter {
+    /// Selects this name in every back end. A node of release 0.5.0 reads only this field.
+    pub(crate) user: Option<String>,
+    /// Selects one back end and name, whatever `user` says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<(String, String)>,
+}
+
+impl ClientFilter {
+    /// Selects the users with this name in all back ends.
+    pub(crate) fn named(user: &str) -> Self {
+        Self {
+            user: Some(user.to_owned()),
+            owner: None,
+        }
+    }
+
+    /// Selects one user. A node that knows only names selects nothing, unless the name is unambiguous.
+    pub(super) fn of_user(backend: &str, user: &str, is_name_unique: bool) -> Self {
+        Self {
+            user: Some(if is_name_unique { user } else { NOBODY }.to_owned()),
+            owner: Some((backend.to_owned(), user.to_owned())),
+        }
+    }
+
+    pub(crate) fn matches(&self, connection: &ConnectionView) -> bool {
+        self.matches_user(connection.user_backend(), connection.user().as_str())
+    }
+
+    fn matches_user(&self, backend: &str, user: &str) -> bool {
+        match &self.owner {
+            Some((own_backend, own_name)) => own_backend == backend && own_name == user,
+            None => self.user.as_deref().is_none_or(|name| name == user),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(filter: &ClientFilter) -> [bool; 3] {
+        let users = [("internal", "ann"), ("http", "ann"), ("http", "bob")];
+        users.map(|(backend, user)| filter.matches_user(backend, user))
+    }
+
+    #[test]
+    fn a_node_that_knows_only_names_never_selects_a_namesake() {
+        let by_name_alone = |filter: &ClientFilter| {
+            let sent = serde_json::to_value(filter).expect("JSON");
+            let read = serde_json::json!({"user": sent["user"]});
+            selected(&serde_json::from_value(read).expect("a filter"))
+        };
+        let shared = ClientFilter::of_user("http", "ann", false);
+        assert_eq!(selected(&shared), [false, true, false]);
+        assert_eq!(by_name_alone(&shared), [false; 3]);
+        let unique = ClientFilter::of_user("http", "bob", true);
+        assert_eq!(by_name_alone(&unique), [false, false, true]);
+        assert_eq!(selected(&ClientFilter::named("ann")), [true, true, false]);
+        assert_eq!(by_name_alone(&ClientFilter::default()), [true; 3]);
+    }
+}
