@@ -34,6 +34,7 @@ mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;
 mod reload;
+mod request_options;
 mod scripts;
 mod search_limits;
 mod shovel_streams;

@@ -149,18 +149,15 @@ fn a_change_of_arguments_needs_consent_and_the_configure_permission() {
         "/api/users/worker",
         &json!({"password": "secret", "tags": "management"}),
     );
-    for (verb, route) in [
-        ("PUT", "arguments"),
-        ("DELETE", "earlier-arguments"),
-        ("PUT", "overrides/capacity"),
+    for (verb, route, body) in [
+        ("PUT", "arguments", json!({"arguments": {}})),
+        ("DELETE", "earlier-arguments", json!({})),
+        ("PUT", "overrides/capacity", json!({"value": 1})),
     ] {
         let request = http
             .request(verb, &format!("{ORDERS}/{route}"))
             .as_user("worker", "secret");
-        request
-            .json(&json!({"arguments": {}, "value": 1}))
-            .send()
-            .expect_status(401);
+        request.json(&body).send().expect_status(401);
     }
     let change = "queue set-arguments orders -a x-max-length=2";
     let (plan, _) = fixture.sluicectl(0, &format!("{change} --dry-run"));

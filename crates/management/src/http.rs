@@ -6,6 +6,7 @@
 pub(crate) mod compression;
 pub(crate) mod connections;
 pub(crate) mod cross_origin;
+pub(crate) mod flags;
 pub(crate) mod history_ranges;
 pub(crate) mod json;
 pub(crate) mod json_body;

@@ -2,7 +2,7 @@
 //!
 //! Each submodule serves one kind of resource and declares its routes in a `paths` function. The
 //! same [`RouteTable`] produces both the router and the OpenAPI document. Every route also needs
-//! an entry in `access_table`.
+//! an entry in `access_table` and, unless it is a `GET`, in `option_table`.
 
 mod access_check;
 mod access_table;
@@ -31,6 +31,8 @@ mod logins;
 pub(crate) mod messages;
 pub(crate) mod nodes;
 mod openapi;
+mod option_check;
+mod option_table;
 pub(crate) mod overview;
 mod parameters;
 mod permissions;
@@ -198,8 +200,8 @@ impl RouteTable {
         routes.map(|route| (route.path, route.methods.into_operations()))
     }
 
-    /// Serves each route behind the access check, and adds `OPTIONS`. Every response has the `allow`
-    /// header.
+    /// Serves each route behind the checks of access and of options, and adds `OPTIONS`. Every
+    /// response has the `allow` header.
     // rabbitmq: OPTIONS needs no login, a wrong method is refused before the login
     fn into_router(self, api: &Api) -> Router<Api> {
         let mut router: Router<Api> = Router::new();
@@ -211,9 +213,12 @@ impl RouteTable {
             };
             let check =
                 middleware::from_fn_with_state((api.clone(), route.path), access_check::enforce);
+            let option_check =
+                middleware::from_fn_with_state((api.clone(), route.path), option_check::enforce);
             let mut handlers: MethodRouter<Api> = route
                 .methods
                 .into_router()
+                .route_layer(option_check)
                 .route_layer(check)
                 .merge(options(|| async { StatusCode::OK }))
                 .fallback(|| async { StatusCode::METHOD_NOT_ALLOWED })

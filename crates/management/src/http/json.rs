@@ -3,7 +3,7 @@
 use std::fmt;
 
 use broker_core::value_checks;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use crate::error::{ApiError, Result};
@@ -24,6 +24,50 @@ pub(crate) fn parse(bytes: &[u8], not_json: &str) -> Result<Value> {
         // `DepthLimited` accepts every type, so its limit is the only cause of a data error.
         Err(error) if error.is_data() => Err(value_checks::too_deep("the request body").into()),
         Err(_) => Err(ApiError::bad_request(not_json)),
+    }
+}
+
+/// Returns the fields of a JSON object in their order, with repeated ones. Only the values that
+/// `is_wanted` selects by name are parsed, and the others are `null`. An empty body and `null` have
+/// no fields, and for anything else the result is `None`.
+pub(crate) fn top_level_fields(
+    bytes: &[u8],
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Option<Vec<(String, Value)>> {
+    if matches!(bytes.trim_ascii(), b"" | b"null") {
+        return Some(Vec::new());
+    }
+    let mut parser = serde_json::Deserializer::from_slice(bytes);
+    let fields = parser.deserialize_map(TopLevel { is_wanted }).ok()?;
+    parser.end().ok()?;
+    Some(fields)
+}
+
+/// Reads an object for [`top_level_fields`].
+struct TopLevel<'a> {
+    is_wanted: &'a dyn Fn(&str) -> bool,
+}
+
+impl<'de> Visitor<'de> for TopLevel<'_> {
+    type Value = Vec<(String, Value)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut source: A) -> Result<Self::Value, A::Error> {
+        let mut fields = Vec::new();
+        while let Some(key) = source.next_key::<String>()? {
+            let value = if (self.is_wanted)(&key) {
+                let levels = DOCUMENT_DEPTH_MAX;
+                source.next_value_seed(DepthLimited { levels })?
+            } else {
+                source.next_value::<IgnoredAny>()?;
+                Value::Null
+            };
+            fields.push((key, value));
+        }
+        Ok(fields)
     }
 }
 

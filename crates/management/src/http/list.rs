@@ -10,12 +10,12 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use broker::admin::LossConsent;
 use management_api::Page;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
+use crate::http::flags::boolean_of_text;
 use crate::http::name_filter::NameFilter;
 
 /// The page size if the query does not give one.
@@ -74,7 +74,7 @@ impl ListQuery {
     /// never paginates.
     // rabbitmq: connections and channels of one vhost
     pub(crate) fn without_page(mut self) -> Self {
-        if !self.is_true("paged") {
+        if !self.is_on("paged") {
             self.0.retain(|(name, _)| name != "page");
         }
         self
@@ -89,17 +89,19 @@ impl ListQuery {
         self.get(key).map(parse).transpose()
     }
 
+    /// Reads a boolean parameter that RabbitMQ has.
+    // rabbitmq: only `true` counts
     pub(crate) fn is_true(&self, key: &str) -> bool {
         self.get(key) == Some("true")
     }
 
-    /// Returns whether the request has `accept_loss=true`.
-    pub(crate) fn loss_consent(&self) -> LossConsent {
-        if self.is_true("accept_loss") {
-            LossConsent::Given
-        } else {
-            LossConsent::Withheld
-        }
+    /// Reads a boolean parameter of SluiceMQ that only shapes the response, in any spelling.
+    pub(crate) fn is_on(&self, key: &str) -> bool {
+        self.get(key).and_then(boolean_of_text) == Some(true)
+    }
+
+    pub(crate) fn pairs(&self) -> &[(String, String)] {
+        &self.0
     }
 
     /// Responds with the rows, filtered, sorted and paginated as requested. `rows` must be in the
@@ -138,7 +140,7 @@ impl ListQuery {
             texts.any(|text| filter.matches(text))
         };
         let no_key = |_: &T, _: &str| -> Option<Value> { None };
-        let paging = if self.is_true("paged") {
+        let paging = if self.is_on("paged") {
             Paging::parse(self)
         } else {
             Ok(None)
@@ -302,7 +304,7 @@ struct Paging {
 impl Paging {
     /// Returns `None` if the query has neither `page` nor `paged=true`.
     fn parse(query: &ListQuery) -> Result<Option<Self>> {
-        let Some(page) = query.get("page").or(query.is_true("paged").then_some("1")) else {
+        let Some(page) = query.get("page").or(query.is_on("paged").then_some("1")) else {
             return Ok(None);
         };
         let requested = query.get("page_size");

@@ -109,6 +109,11 @@ impl RequestBody {
         self.memory.resize(needed).await?;
         Ok(bytes)
     }
+
+    /// Returns what [`read`](Self::read) has taken, so that the handler can read it too.
+    pub(crate) fn put_back(&self, bytes: Vec<u8>) {
+        *self.unread.lock() = Some(Body::from(bytes));
+    }
 }
 
 /// Reads and discards a body. A client that is still sending would otherwise miss the response.

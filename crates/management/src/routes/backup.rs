@@ -9,7 +9,7 @@ use broker::{Backup, BackupError};
 use super::RouteTable;
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
-use crate::http::list::ListQuery;
+use crate::http::flags::{Flags, SKIP_UNREACHABLE};
 use crate::http::methods::post;
 use crate::state::Api;
 
@@ -18,8 +18,8 @@ pub(super) fn paths() -> RouteTable {
 }
 
 /// A failure during the transfer ends the response before its announced length.
-async fn backup(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let skip_unreachable = query.get("skip_unreachable") == Some("true");
+async fn backup(caller: Caller, flags: Flags, State(api): State<Api>) -> Result<Response> {
+    let skip_unreachable = flags.has(SKIP_UNREACHABLE);
     let commit = api.options().commit.clone();
     let begun = api.broker().begin_backup(skip_unreachable, commit).await;
     let backup = begun.map_err(|error| ApiError::Unavailable(error.to_string()))?;

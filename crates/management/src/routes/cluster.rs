@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::RouteTable;
 use crate::cluster::{group_views, node_version};
 use crate::error::{ApiError, Result};
+use crate::http::flags::Flags;
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
 use crate::http::methods::{get, put};
@@ -74,11 +75,11 @@ async fn join(Path(node): Path<String>, State(api): State<Api>, body: Body) -> R
 
 async fn forget(
     Path(node): Path<String>,
-    query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     let number = number_of(&api, &node).ok_or(ApiError::ObjectNotFound)?;
-    match api.broker().forget_node(number, query.loss_consent()).await {
+    match api.broker().forget_node(number, flags.loss_consent()).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(NodeMembershipError::Unknown(_)) => Err(ApiError::ObjectNotFound),
         Err(why) => Err(membership_error(&why)),

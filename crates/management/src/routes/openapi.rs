@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::RouteTable;
 use super::access_table::{Tag, requirement};
+use super::option_table::{Options, options_of};
 use crate::http::methods::get;
 use crate::http::operation_spec::{OperationSpec, QueryParameter, ResponseForm};
 use crate::state::Api;
@@ -132,6 +133,12 @@ fn operation(
         json!({"name": parameter.name, "in": "query", "description": parameter.description,
                "schema": {"type": parameter.json_type}})
     }));
+    let options = options_of(path, spec.method.as_str());
+    let flags = options.iter().flat_map(|options| options.flags);
+    parameters.extend(flags.map(|flag| {
+        json!({"name": flag.name, "in": "query", "description": flag.description,
+               "schema": {"type": "boolean"}})
+    }));
     let success = match method {
         _ if spec.has_no_content => "204",
         "get" | "post" => "200",
@@ -183,6 +190,9 @@ fn operation(
         described["requestBody"] =
             json!({"required": true, "content": {"application/json": {"schema": schema}}});
     }
+    if let Some(options) = options.filter(|options| options.is_strict) {
+        described["x-options"] = describe_options(&options);
+    }
     if let Some((tag, access)) = requirement(path, spec.method.as_str()) {
         described["x-access"] = json!({"tag": tag.name(), "vhost": access.name()});
         if matches!(tag, Tag::Anyone) {
@@ -190,6 +200,12 @@ fn operation(
         }
     }
     described
+}
+
+/// Lists all that a strict operation takes: flags in the query or the body, and fields in the body.
+fn describe_options(options: &Options) -> Value {
+    let flags = Vec::from_iter(options.flags.iter().map(|flag| flag.name));
+    json!({"flags": flags, "fields": options.fields})
 }
 
 /// Builds an `operationId` from the method and the path, so that it is stable across versions.

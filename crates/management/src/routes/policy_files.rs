@@ -13,6 +13,7 @@ use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::file_changes::{FilesError, PlannedFiles, consent_parameter};
+use crate::http::flags::{ACCEPT_LOSS, Flags};
 use crate::http::list::ListQuery;
 use crate::http::methods::{post, put};
 use crate::http::operation_spec::QueryParameter;
@@ -33,19 +34,13 @@ const PLAN_QUERY: &[QueryParameter] = &[QueryParameter {
                   default `broker` for version 1, or if its files define something in the same vhosts.",
 }];
 
-const APPLY_QUERY: &[QueryParameter] = &[QueryParameter {
-    name: "accept_loss",
-    json_type: "boolean",
-    description: "Apply the files even if that destroys stored messages.",
-}];
-
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/policy-files/plan",
             post(plan).without_general_record().with_query(PLAN_QUERY),
         )
-        .route("/policy-files/apply", post(apply).with_query(APPLY_QUERY))
+        .route("/policy-files/apply", post(apply))
         .route("/policy-files/consent/{id}", put(consent))
 }
 
@@ -81,7 +76,7 @@ async fn plan(query: ListQuery, State(api): State<Api>, body: RequestBody) -> Re
 /// Applies the files as one change, and returns its plan.
 async fn apply(
     caller: Caller,
-    query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Json<Value>> {
@@ -90,7 +85,7 @@ async fn apply(
         api.broker().caught_up().await;
         let (shared, state) = (api.clone(), state.clone());
         let files = run_blocking(move || planned(&shared, &state, FileOwner::Client)).await?;
-        if !files.unaccepted.is_empty() && !query.is_true("accept_loss") {
+        if !files.unaccepted.is_empty() && !flags.has(ACCEPT_LOSS) {
             let mut losses = files.unaccepted_texts();
             losses.truncate(LOSSES_LISTED_MAX);
             return Err(ApiError::Precondition(format!(

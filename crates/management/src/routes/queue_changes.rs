@@ -20,10 +20,9 @@ use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::{now_ms, to_wall_ms};
 use crate::error::{ApiError, Result};
+use crate::http::flags::{ACCEPT_LOSS, DRY_RUN, Flags};
 use crate::http::json_body::{Body, to_policy_value};
-use crate::http::list::ListQuery;
 use crate::http::methods::{delete, put};
-use crate::http::operation_spec::QueryParameter;
 use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
@@ -33,19 +32,6 @@ const DURATION_MS_MAX: u64 = 10 * 365 * 86_400_000;
 /// The number of losses that a refusal lists.
 const LOSSES_LISTED_MAX: usize = 10;
 
-const CHANGE_QUERY: &[QueryParameter] = &[
-    QueryParameter {
-        name: "dry_run",
-        json_type: "boolean",
-        description: "Return the plan, and change nothing.",
-    },
-    QueryParameter {
-        name: "accept_loss",
-        json_type: "boolean",
-        description: "Make the change even if it destroys stored messages.",
-    },
-];
-
 type Plan = Result<Json<PolicyPlanWithConsequences>>;
 
 pub(super) fn paths() -> RouteTable {
@@ -53,30 +39,24 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/queues/{vhost}/{queue}/overrides/{key}",
             put(set_override)
-                .with_query(CHANGE_QUERY)
                 .returns::<PolicyPlanWithConsequences>()
                 .delete(end_override)
-                .with_query(CHANGE_QUERY)
                 .returns::<PolicyPlanWithConsequences>(),
         )
         .route(
             "/queues/{vhost}/{queue}/arguments",
-            put(set_arguments)
-                .with_query(CHANGE_QUERY)
-                .returns::<PolicyPlanWithConsequences>(),
+            put(set_arguments).returns::<PolicyPlanWithConsequences>(),
         )
         .route(
             "/queues/{vhost}/{queue}/earlier-arguments",
-            delete(end_earlier_arguments)
-                .with_query(CHANGE_QUERY)
-                .returns::<PolicyPlanWithConsequences>(),
+            delete(end_earlier_arguments).returns::<PolicyPlanWithConsequences>(),
         )
 }
 
 async fn set_override(
     caller: Caller,
     Path((vhost, queue, key)): Path<(String, String, String)>,
-    query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
     body: Body,
 ) -> Plan {
@@ -97,7 +77,7 @@ async fn set_override(
     };
     let id = record.id;
     let check = move |after: &Metadata| check_override(after, &record, &key);
-    apply_with_consent(api, &caller, id, &query, change, check).await
+    apply_with_consent(api, &caller, id, &flags, change, check).await
 }
 
 fn end_time(body: &Body) -> Result<Option<u64>> {
@@ -157,7 +137,7 @@ fn check_override(after: &Metadata, queue: &QueueRecord, key: &str) -> Result<()
 async fn end_override(
     caller: Caller,
     Path((vhost, queue, key)): Path<(String, String, String)>,
-    query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
 ) -> Plan {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
@@ -173,19 +153,21 @@ async fn end_override(
         scope: PolicyScope::User,
         name: name.into(),
     };
-    apply_with_consent(api, &caller, record.id, &query, change, |_| Ok(())).await
+    apply_with_consent(api, &caller, record.id, &flags, change, |_| Ok(())).await
 }
 
 async fn set_arguments(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
-    query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
     body: Body,
 ) -> Plan {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
-    body.require(&["arguments"])?;
+    if body.get("arguments").is_none() {
+        return Err(ApiError::missing_keys(&["arguments"]));
+    }
     let mut arguments = body.arguments()?;
     // JSON cannot express every value of a field table, so an unchanged one keeps its type and bytes.
     for (name, stored) in record.arguments.iter() {
@@ -201,13 +183,13 @@ async fn set_arguments(
         queue: record.name.clone(),
         arguments,
     };
-    apply_with_consent(api, &caller, record.id, &query, change, |_| Ok(())).await
+    apply_with_consent(api, &caller, record.id, &flags, change, |_| Ok(())).await
 }
 
 async fn end_earlier_arguments(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
-    query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
 ) -> Plan {
     let vhost = VhostName::new(vhost);
@@ -219,15 +201,15 @@ async fn end_earlier_arguments(
         queue: record.name.clone(),
         sets: Vec::new(),
     };
-    apply_with_consent(api, &caller, record.id, &query, change, |_| Ok(())).await
+    apply_with_consent(api, &caller, record.id, &flags, change, |_| Ok(())).await
 }
 
-/// Plans a change, and applies it unless the query asks for a dry run. `check` may refuse its result.
+/// Plans a change, and applies it unless the request asks for a dry run. `check` may refuse its result.
 async fn apply_with_consent(
     api: Api,
     caller: &Caller,
     queue: QueueId,
-    query: &ListQuery,
+    flags: &Flags,
     change: MetadataChange,
     check: impl FnOnce(&Metadata) -> Result<()> + Send + 'static,
 ) -> Plan {
@@ -251,12 +233,12 @@ async fn apply_with_consent(
     if matches!(change, MetadataChange::SetQueueArguments { .. }) || !caller.is_administrator() {
         caller.authorize_settings(&api, &before, &after).await?;
     }
-    if query.is_true("dry_run") {
+    if flags.has(DRY_RUN) {
         return Ok(Json(plan));
     }
     let losses = plan.consequences.iter().filter(|own| own.is_loss);
     let losses = Vec::from_iter(losses.take(LOSSES_LISTED_MAX).map(|own| own.text.as_str()));
-    if !losses.is_empty() && !query.is_true("accept_loss") {
+    if !losses.is_empty() && !flags.has(ACCEPT_LOSS) {
         return Err(ApiError::Precondition(format!(
             "nothing was changed, because stored messages would be destroyed: {}; consent with \
              `accept_loss`",

@@ -26,11 +26,11 @@ use crate::base::blocking::run_blocking;
 use crate::cluster::group_views;
 use crate::cluster::peers::{self, ConsumerFilter, queries};
 use crate::error::{ApiError, Result};
+use crate::http::flags::Flags;
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
 use crate::http::methods::{delete as on_delete, get, post, put as on_put};
-use crate::http::operation_spec::QueryParameter;
 use crate::http::path_params::Path;
 use crate::render::{self, QueueDetail, stats};
 use crate::state::Api;
@@ -40,12 +40,6 @@ use crate::statistics::MESSAGES;
 /// and the new leader's first report.
 const COUNTS_WAIT_MAX: Duration = Duration::from_secs(5);
 const COUNTS_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-const DELETE_QUERY: &[QueryParameter] = &[QueryParameter {
-    name: "accept_loss",
-    json_type: "boolean",
-    description: "Delete the queue even if it has no leader that could publish its pending dead letters.",
-}];
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -73,8 +67,7 @@ pub(super) fn paths() -> RouteTable {
                 .with_query(HISTORY_QUERY)
                 .returns::<management_api::QueueDetails>()
                 .put(put)
-                .delete(delete)
-                .with_query(DELETE_QUERY),
+                .delete(delete),
         )
         .route(
             "/queues/{vhost}/{queue}/bindings",
@@ -446,6 +439,7 @@ async fn delete(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
@@ -467,7 +461,7 @@ async fn delete(
         api.broker().require_queue_up(&record)?;
     }
     api.broker()
-        .delete_queue(record.id, deletion, query.loss_consent())
+        .delete_queue(record.id, deletion, flags.loss_consent())
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }

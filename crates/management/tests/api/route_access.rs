@@ -60,6 +60,8 @@ struct Call {
     is_foreign: bool,
     /// The tag that the document declares.
     tag: String,
+    /// The fields of the body, if the route refuses all others.
+    fields: Option<Vec<Value>>,
 }
 
 impl Call {
@@ -116,6 +118,7 @@ async fn calls(server: &TestServer) -> Vec<Call> {
                     path,
                     is_foreign: vhost == FOREIGN,
                     tag: tag.to_owned(),
+                    fields: operation["x-options"]["fields"].as_array().cloned(),
                 }));
             }
         }
@@ -232,11 +235,14 @@ async fn send(server: &TestServer, call: &Call) -> (u16, String) {
         json!(1)
     };
     // Most routes that change something accept this body.
-    let body = json!({
+    let mut body = json!({
         "value": value, "name": "changed", "pattern": "changed", "definition": {"max-length": 1},
         "password": "changed", "tags": "", "configure": "", "write": "", "read": "",
         "durable": true, "count": 1, "ackmode": "ack_requeue_true", "encoding": "auto",
     });
+    if let (Some(fields), Some(body)) = (&call.fields, body.as_object_mut()) {
+        body.retain(|name, _| fields.contains(&json!(name)));
+    }
     let client = server.user(USER, "pw");
     let answer = client
         .send(&call.method, &call.path, &body.to_string())

@@ -22,6 +22,7 @@ use crate::base::blocking::run_blocking;
 use crate::base::time::wall_ms;
 use crate::cluster::peers::{self, QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
+use crate::http::flags::{DRY_RUN, Flags};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
 use crate::http::methods::post;
@@ -53,9 +54,10 @@ async fn discard(
     caller: Caller,
     path: Path<(String, String)>,
     State(api): State<Api>,
+    flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let work = QueueOperationKind::Discard(parse_request(body)?.into());
+    let work = QueueOperationKind::Discard(parse_request(&flags, body)?.into());
     forward::run(
         QueueOperation::new(caller, path, work),
         api,
@@ -68,9 +70,10 @@ async fn discard_delayed(
     caller: Caller,
     path: Path<(String, String)>,
     State(api): State<Api>,
+    flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let request = parse_request(body)?;
+    let request = parse_request(&flags, body)?;
     let (store, is_durable) = readable_store(&api, &caller, &path.0.0, &path.0.1).await?;
     let operation = QueueOperation::new(
         caller,
@@ -134,7 +137,9 @@ async fn discard_on_all_nodes(
     Ok(Json(sum).into_response())
 }
 
-fn parse_request(body: Body) -> Result<MoveBatch> {
+fn parse_request(flags: &Flags, mut body: Body) -> Result<MoveBatch> {
+    body.0
+        .insert(DRY_RUN.name.into(), flags.has(DRY_RUN).into());
     let parsed = serde_json::from_value(body.0.into());
     let DiscardRequest {
         filter,

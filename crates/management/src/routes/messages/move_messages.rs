@@ -30,6 +30,7 @@ use crate::base::blocking::run_blocking;
 use crate::base::time::wall_ms;
 use crate::cluster::peers::{QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
+use crate::http::flags::{DRY_RUN, Flags};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
 use crate::http::methods::post;
@@ -69,9 +70,10 @@ async fn move_messages(
     caller: Caller,
     path: Path<(String, String)>,
     State(api): State<Api>,
+    flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (request, address) = parse_request(&api, body)?;
+    let (request, address) = parse_request(&api, &flags, body)?;
     if request.to.is_none() {
         return Err(ApiError::missing_keys(&["to"]));
     }
@@ -84,15 +86,22 @@ async fn redrive(
     caller: Caller,
     path: Path<(String, String)>,
     State(api): State<Api>,
+    flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (request, address) = parse_request(&api, body)?;
+    let (request, address) = parse_request(&api, &flags, body)?;
     let mut operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
     operation.address = address;
     forward::run(operation, api, ListQuery::default()).await
 }
 
-fn parse_request(api: &Api, mut body: Body) -> Result<(MoveBatch, Option<MovedAddress>)> {
+fn parse_request(
+    api: &Api,
+    flags: &Flags,
+    mut body: Body,
+) -> Result<(MoveBatch, Option<MovedAddress>)> {
+    body.0
+        .insert(DRY_RUN.name.into(), flags.has(DRY_RUN).into());
     // Taken out first, because a flattened `MoveBatch` would accept unknown keys.
     let address = body.0.remove("address").unwrap_or_default();
     let address: Option<MovedAddress> = serde_json::from_value(address)

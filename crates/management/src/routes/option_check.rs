@@ -1,0 +1,202 @@
+//! The middleware that enforces `option_table`, after the access check and before the handler.
+
+use axum::extract::{FromRequestParts, Request, State};
+use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use broker::admin::AuditScope;
+use serde_json::Value;
+
+use super::option_table::{Options, options_of};
+use crate::error::{ApiError, Result};
+use crate::http::flags::{DRY_RUN, Flag, Flags, boolean_of_json, boolean_of_text};
+use crate::http::json::top_level_fields;
+use crate::http::list::ListQuery;
+use crate::http::raw_body::RequestBody;
+use crate::state::Api;
+
+/// Refuses a request to the route `path`, or passes it on with its [`Flags`].
+pub(super) async fn enforce(
+    State((api, path)): State<(Api, &'static str)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (mut parts, body) = request.into_parts();
+    if let Err(error) = admit(&api, path, &mut parts).await {
+        return error.into_response();
+    }
+    next.run(Request::from_parts(parts, body)).await
+}
+
+async fn admit(api: &Api, path: &str, parts: &mut Parts) -> Result<()> {
+    if parts.method.is_safe() {
+        return Ok(());
+    }
+    let Some(options) = options_of(path, parts.method.as_str()) else {
+        let method = &parts.method;
+        let why = format!("the route {method} {path} has no entry in the option table");
+        return Err(ApiError::Internal(why));
+    };
+    if !options.is_strict && options.flags.is_empty() {
+        return Ok(());
+    }
+    let query = ListQuery::from_request_parts(parts, api).await?;
+    let body = RequestBody::from_request_parts(parts, api).await?;
+    let bytes = body.clone().read(options.body_bytes_max).await?;
+    let flags = read_flags(&options, query.pairs(), &bytes)?;
+    body.put_back(bytes);
+    if flags.has(DRY_RUN) {
+        AuditScope::mark_current_recorded();
+    }
+    parts.extensions.insert(flags);
+    Ok(())
+}
+
+/// Checks the names in the query and in the body, and returns the flags that they set.
+fn read_flags(options: &Options, query: &[(String, String)], body: &[u8]) -> Result<Flags> {
+    let flag_named = |name: &str| options.flags.iter().copied().find(|flag| flag.name == name);
+    let mut given = GivenFlags::default();
+    for (name, text) in query {
+        match flag_named(name) {
+            Some(flag) => given.add(flag, boolean_of_text(text))?,
+            None if options.is_strict => return Err(unknown(options, name, "query")),
+            None => {}
+        }
+    }
+    let fields: Vec<(String, Value)> =
+        match top_level_fields(body, &|name: &str| flag_named(name).is_some()) {
+            Some(fields) => fields,
+            None if options.is_strict => {
+                return Err(refusal("the body must be empty or a JSON object"));
+            }
+            None => Vec::new(),
+        };
+    let mut seen: Vec<&str> = Vec::new();
+    for (name, value) in &fields {
+        let name = name.as_str();
+        match flag_named(name) {
+            Some(flag) => given.add(flag, boolean_of_json(value))?,
+            None if !options.is_strict => {}
+            None if !options.fields.contains(&name) => return Err(unknown(options, name, "body")),
+            None if seen.contains(&name) => {
+                return Err(refusal(&format!(
+                    "the body has '{name}' twice; give it once"
+                )));
+            }
+            None => seen.push(name),
+        }
+    }
+    Ok(Flags(given.on))
+}
+
+/// The flags that have been read so far, by their value.
+#[derive(Default)]
+struct GivenFlags {
+    on: Vec<Flag>,
+    off: Vec<Flag>,
+}
+
+impl GivenFlags {
+    /// Adds one mention of a flag. `value` is `None` if it is not a boolean.
+    fn add(&mut self, flag: Flag, value: Option<bool>) -> Result<()> {
+        let name = flag.name;
+        let (same, opposite) = match value {
+            Some(true) => (&mut self.on, &self.off),
+            Some(false) => (&mut self.off, &self.on),
+            None => {
+                return Err(refusal(&format!(
+                    "the value of '{name}' is not a boolean; write true or false"
+                )));
+            }
+        };
+        if opposite.contains(&flag) {
+            return Err(refusal(&format!(
+                "'{name}' is given as both true and false; give it once"
+            )));
+        }
+        if !same.contains(&flag) {
+            same.push(flag);
+        }
+        Ok(())
+    }
+}
+
+/// `place` is "query" or "body".
+fn unknown(options: &Options, name: &str, place: &str) -> ApiError {
+    let flags = Vec::from_iter(options.flags.iter().map(|flag| flag.name)).join(", ");
+    let fields = options.fields.join(", ");
+    let known = match (flags.is_empty(), fields.is_empty()) {
+        (true, true) => "no options".to_owned(),
+        (true, false) => format!("only {fields} in the body"),
+        (false, true) => format!("only {flags}"),
+        (false, false) => format!("{flags}, and in the body also {fields}"),
+    };
+    refusal(&format!(
+        "the {place} has the unknown option '{name}'; this request takes {known}"
+    ))
+}
+
+fn refusal(why: &str) -> ApiError {
+    ApiError::bad_request(format!("nothing was changed, because {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::flags::ACCEPT_LOSS;
+
+    const STRICT: (&str, &str) = ("/queues/{vhost}/{queue}/overrides/{key}", "PUT");
+    const LENIENT: (&str, &str) = ("/queues/{vhost}/{queue}", "DELETE");
+
+    fn read((path, method): (&str, &str), query: &str, body: &str) -> Result<Flags> {
+        let pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+        let pairs = Vec::from_iter(pairs.map(|(name, text)| (name.to_owned(), text.to_owned())));
+        let options = options_of(path, method).expect("an entry");
+        read_flags(&options, &pairs, body.as_bytes())
+    }
+
+    #[test]
+    fn mentions_that_agree_set_a_flag_once() {
+        for (query, body, on) in [
+            ("", "", vec![]),
+            ("", " null\n", vec![]),
+            ("dry_run=No", r#"{"dry_run": 0, "value": [{}]}"#, vec![]),
+            ("dry_run=1&dry_run=ON", r#"{"dry_run": 1.0}"#, vec![DRY_RUN]),
+            ("", r#"{"dry\u005frun": "Yes"}"#, vec![DRY_RUN]),
+            ("dry_run=off", r#"{"accept_loss": true}"#, vec![ACCEPT_LOSS]),
+        ] {
+            assert_eq!(read(STRICT, query, body), Ok(Flags(on)), "{query} {body}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        for (query, body, named) in [
+            ("dryrun=true", "", "unknown option 'dryrun'"),
+            ("value=1", "", "query has the unknown option 'value'"),
+            ("", r#"{"Dry_Run": true}"#, "unknown option 'Dry_Run'"),
+            ("dry_run=", "", "'dry_run' is not a boolean"),
+            ("", r#"{"dry_run": null}"#, "'dry_run' is not a boolean"),
+            ("", r#"{"dry_run": 2}"#, "'dry_run' is not a boolean"),
+            ("", r#"{"dry_run": [true]}"#, "'dry_run' is not a boolean"),
+            ("dry_run=1&dry_run=0", "", "both true and false"),
+            ("dry_run=0", r#"{"dry_run": true}"#, "both true and false"),
+            ("", r#"{"dry_run": 1, "dry_run": 0}"#, "both true and false"),
+            ("", r#"{"value": 1, "value": 2}"#, "'value' twice"),
+            ("", "dry_run=true", "a JSON object"),
+            ("", r#"{} {"dry_run": true}"#, "a JSON object"),
+        ] {
+            let refused = format!("{:?}", read(STRICT, query, body));
+            assert!(refused.contains(named), "{query} {body}: {refused}");
+        }
+    }
+
+    #[test]
+    fn a_lenient_route_reads_only_its_flags() {
+        let consent = Ok(Flags(vec![ACCEPT_LOSS]));
+        assert_eq!(read(LENIENT, "x=1&accept_loss=True", "not JSON"), consent);
+        let body = r#"{"mode": 1, "mode": 2, "accept_loss": "on"}"#;
+        assert_eq!(read(LENIENT, "", body), consent);
+        assert!(read(LENIENT, "accept_loss=maybe", "").is_err());
+    }
+}
