@@ -90,7 +90,7 @@ async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) ->
         let exporter = exporter(&api);
         let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
         omit_default_dead_letter_queues(&api, &mut definitions);
-        if query.is_true("file_links") {
+        if query.is_on("file_links") {
             add_file_links(&api.broker().metadata(), &mut definitions);
         }
         if let Some(parameters) = &mut definitions.global_parameters {
@@ -184,7 +184,7 @@ fn export_response(
         definitions,
         vhost_defaults: Vec::new(),
     };
-    if query.is_true("vhost_defaults") {
+    if query.is_on("vhost_defaults") {
         let only_vhost = definitions.original_vhost_name.as_ref();
         export.vhost_defaults = vhost_defaults(&api.broker().metadata(), only_vhost);
     }
@@ -223,7 +223,7 @@ async fn export_vhost(
         let vhost = VhostName::new(vhost);
         let definitions = Definitions::of_vhost(&api.broker().metadata(), &vhost, &exporter);
         let mut definitions = definitions.map_err(definitions_error)?;
-        if query.is_true("file_links") {
+        if query.is_on("file_links") {
             add_file_links(&api.broker().metadata(), &mut definitions);
         }
         omit_default_dead_letter_queues(&api, &mut definitions);
@@ -248,7 +248,7 @@ async fn import(
         simulation::check(&plan, metadata).map(|()| plan)
     })
     .await?;
-    apply(&api, plan, caller.broker_user(), query.is_true("report")).await
+    apply(&api, plan, caller.broker_user(), query.is_on("report")).await
 }
 
 /// Returns the changes with which `author` imports definitions of the whole cluster.
@@ -309,7 +309,7 @@ async fn import_vhost(
         simulation::check(&plan, metadata).map(|()| plan)
     })
     .await?;
-    apply(&api, plan, caller.broker_user(), query.is_true("report")).await
+    apply(&api, plan, caller.broker_user(), query.is_on("report")).await
 }
 
 /// Parses definitions from a JSON body, or from the first part of a multipart form. Also returns

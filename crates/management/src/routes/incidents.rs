@@ -89,7 +89,7 @@ async fn list_response(
     query: &ListQuery,
     is_wanted: impl Fn(&Incident) -> bool,
 ) -> Result<Response> {
-    let mut found = if query.is_true("all_nodes") {
+    let mut found = if query.is_on("all_nodes") {
         incidents::refresh(api).await;
         incidents::select(api, |_| true)
     } else {

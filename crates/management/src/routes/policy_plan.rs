@@ -95,7 +95,7 @@ fn plan(
     // Plan on a copy of the metadata, so that the lock is not held meanwhile.
     let metadata = api.broker().metadata().clone();
     let current = metadata.vhost(vhost)?;
-    let change = if !query.is_true("delete") {
+    let change = if !query.is_on("delete") {
         MetadataChange::SetPolicy {
             vhost: vhost.clone(),
             scope,
