@@ -78,10 +78,7 @@ impl SavedContexts {
     /// Replaces the file atomically, so a reader sees either the old or the new contents.
     pub(crate) fn save(&self) -> Result<()> {
         let path = path()?;
-        let cannot = |error: std::io::Error| {
-            Failure::new(EX_SOFTWARE, format!("cannot write {}", path.display()))
-                .why(error.to_string())
-        };
+        let cannot = |error: std::io::Error| Failure::cannot_write(path.display(), &error);
         let text = serde_yaml::to_string(self)
             .map_err(|error| Failure::new(EX_SOFTWARE, error.to_string()))?;
         let dir = path.parent().unwrap_or(&path);

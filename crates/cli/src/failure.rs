@@ -18,6 +18,8 @@ pub(crate) const EX_NOUSER: u8 = 67;
 pub(crate) const EX_UNAVAILABLE: u8 = 69;
 /// Any other error.
 pub(crate) const EX_SOFTWARE: u8 = 70;
+/// The output cannot be written.
+pub(crate) const EX_IOERR: u8 = 74;
 /// A timeout expired.
 pub(crate) const EX_TEMPFAIL: u8 = 75;
 
@@ -48,6 +50,13 @@ impl Failure {
 
     pub(crate) fn usage(what: impl Into<String>) -> Self {
         Self::new(EX_USAGE, what).next_step("sluicectl help")
+    }
+
+    /// Reports that output did not reach `target`, which is a path or "standard output".
+    pub(crate) fn cannot_write(target: impl fmt::Display, error: &std::io::Error) -> Self {
+        Self::new(EX_IOERR, format!("cannot write to {target}"))
+            .why(error.to_string())
+            .next_step("check that the destination is writable and has free space")
     }
 
     pub(crate) fn why(mut self, why: impl Into<String>) -> Self {
@@ -95,10 +104,6 @@ impl Failure {
         [std::slice::from_ref(&self.what), &self.why[..]]
             .concat()
             .join(": ")
-    }
-
-    pub(crate) fn print(&self) {
-        eprint!("{self}");
     }
 }
 

@@ -39,13 +39,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 
 fn main() -> ExitCode {
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            failure.print();
-            ExitCode::from(failure.code)
-        }
-    }
+    ExitCode::from(terminal::conclude(run()))
 }
 
 fn run() -> Result<(), Failure> {

@@ -18,6 +18,7 @@ use crate::commands::{
 };
 use crate::failure::Result;
 use crate::output::Format;
+use crate::terminal;
 
 /// Manage a SluiceMQ broker through its HTTP API.
 ///
@@ -222,9 +223,16 @@ pub(crate) fn parse(words: Vec<String>) -> Arguments {
             (ErrorKind::InvalidSubcommand, [word, ..]) if let Some(meant) = help::guess(word) => {
                 format!("error: there is no command '{word}'. Did you mean {meant}?\n")
             }
-            _ => {
+            _ if error.use_stderr() => {
                 // If printing fails, there is nowhere to report it.
                 let _ = error.print();
+                String::new()
+            }
+            _ => {
+                // clap prints the help itself, in colour if that suits the terminal.
+                if terminal::is_writable() {
+                    terminal::write_with(|| error.print());
+                }
                 String::new()
             }
         };
@@ -234,11 +242,11 @@ pub(crate) fn parse(words: Vec<String>) -> Arguments {
 
 fn print_and_exit(text: &str, is_error: bool) -> ! {
     if is_error {
-        eprint!("{text}");
+        terminal::write_stderr(text);
         std::process::exit(crate::failure::EX_USAGE.into())
     }
-    crate::terminal::print(text);
-    std::process::exit(0)
+    terminal::print(text);
+    std::process::exit(terminal::conclude(Ok(())).into())
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ mod local_access;
 mod local_node;
 mod native;
 mod policies;
+mod publishing;
 mod rabbitmqadmin;
 mod rabbitmqadmin_1;
 mod rabbitmqctl;
@@ -20,3 +21,4 @@ mod streams;
 mod support;
 #[path = "../../../crates/management/tests/test_broker/mod.rs"]
 mod test_broker;
+mod unwritable_output;

@@ -56,6 +56,7 @@ fn a_published_message_is_shown_by_get_peek_and_consume() {
         .ok();
     insta::assert_snapshot!(server.run("get q").ok(), @r"
     exchange ''  key 'q'  5 bytes
+      delivery_mode: 2
       headers: try=1
       message_id: m1
     hello

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::command_context::CommandContext;
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::output::cell;
-use crate::progress;
+use crate::{progress, terminal};
 
 /// The size of the tar header before `backup.json`, which is the first file of an archive.
 const TAR_HEADER_BYTES: usize = 512;
@@ -48,7 +48,9 @@ impl Backup {
                 let failure = Failure::usage("a backup cannot be written to a terminal");
                 return Err(failure.next_step("sluicectl backup FILE"));
             }
-            return self.download(context, &mut io::stdout().lock()).map(|_| ());
+            // A part of an archive is useless, so a closed pipe is a failure too.
+            let mut output = terminal::stdout().map_err(|error| self.cannot_write(&error))?;
+            return self.download(context, &mut output).map(|_| ());
         }
         if self.file.exists() {
             let failure = Failure::usage(format!("{} already exists", self.file.display()));
@@ -109,12 +111,10 @@ impl Backup {
     }
 
     fn cannot_write(&self, error: &io::Error) -> Failure {
-        Failure::new(
-            EX_UNAVAILABLE,
-            format!("cannot write {}", self.file.display()),
-        )
-        .why(error.to_string())
-        .next_step("choose a writable directory with enough free space")
+        if self.file == Path::new("-") {
+            return Failure::cannot_write(terminal::STDOUT_NAME, error);
+        }
+        Failure::cannot_write(self.file.display(), error)
     }
 }
 

@@ -15,7 +15,7 @@ use clap::{Args, Subcommand};
 use management_api::new_secret;
 
 use crate::failure::{EX_SOFTWARE, EX_UNAVAILABLE, Failure, Result};
-use crate::terminal::print;
+use crate::terminal::{print, print_error, write_error, write_stderr};
 
 /// The most nodes in a development cluster.
 const NODES_MAX: u16 = 9;
@@ -135,10 +135,15 @@ impl DevCluster {
                 NodeEvent::Ready(number, line) => {
                     print(&format!("{}\n", format_urls(number, &line)))
                 }
-                NodeEvent::Exited(number, status) => eprintln!("node {number} exited: {status}"),
+                NodeEvent::Exited(number, status) => {
+                    print_error(&format!("node {number} exited: {status}"))
+                }
+            }
+            if write_error().is_some() {
+                break;
             }
         }
-        // The nodes have exited. If the cleanup fails, a leftover directory is harmless.
+        // This stops any node that still runs. If the cleanup fails, a leftover directory is harmless.
         let _ = watchdog.wait();
         Ok(())
     }
@@ -213,7 +218,7 @@ fn forward_log(number: u16, stderr: ChildStderr, events: &Sender<NodeEvent>) {
                 // The receiver is gone only when the command is ending.
                 let _ = events.send(NodeEvent::Ready(number, ready.to_owned()));
             }
-            None => eprintln!("node {number}: {line}"),
+            None => write_stderr(&format!("node {number}: {line}\n")),
         }
     }
 }

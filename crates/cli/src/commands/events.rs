@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::command_context::CommandContext;
 use crate::failure::{EX_UNAVAILABLE, Failure, Result};
 use crate::output::{Format, cell};
-use crate::terminal::print;
+use crate::terminal::{print, write_error};
 
 /// Stream broker events as they happen.
 #[derive(Args, Debug)]
@@ -41,7 +41,7 @@ impl Events {
             };
             show(context, &serde_json::from_str(data.trim())?)?;
             printed += 1;
-            if self.count == Some(printed) {
+            if self.count == Some(printed) || write_error().is_some() {
                 break;
             }
         }

@@ -14,10 +14,13 @@ use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
 use crate::output::{Format, cell, count_of, unescaped};
-use crate::terminal::print_data;
+use crate::terminal::{STDOUT_NAME, is_writable, print_data, print_error, write_error};
 use crate::untyped::into_elements;
 
-/// Publish a message.
+/// The `delivery_mode` of a message that survives a restart.
+const PERSISTENT: u8 = 2;
+
+/// Publish a message. It is persistent unless it has the property delivery_mode=1.
 #[derive(Args, Debug)]
 pub(crate) struct Publish {
     /// Message body; read from standard input if it is `-` or omitted.
@@ -38,7 +41,7 @@ pub(crate) struct Publish {
     /// Routing key; with the default exchange, this is the queue name.
     #[arg(short, long, alias = "routing-key", default_value = "")]
     key: String,
-    /// Message property by its AMQP name, such as delivery_mode=2 or message_id=a (repeatable).
+    /// Message property by its AMQP name, such as priority=5 or message_id=a (repeatable).
     #[arg(long = "property", value_name = "NAME=VALUE")]
     properties: Vec<String>,
     /// All properties as a JSON object.
@@ -102,6 +105,9 @@ impl Publish {
 
     fn properties(&self) -> Result<Map<String, Value>> {
         let mut properties = merged_object(self.properties_json.as_deref(), &self.properties)?;
+        properties
+            .entry("delivery_mode")
+            .or_insert(json!(PERSISTENT));
         // These are strings, even if they look like numbers.
         for name in ["message_id", "correlation_id"] {
             if let Some(value) = properties.get_mut(name).filter(|own| own.is_number()) {
@@ -146,6 +152,10 @@ enum AckMode {
 }
 
 impl AckMode {
+    fn removes_messages(self) -> bool {
+        matches!(self, Self::Ack | Self::Discard)
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Requeue => "ack_requeue_true",
@@ -181,6 +191,9 @@ impl Get {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let queue = self.queue.as_deref().or(self.queue_option.as_deref());
         let queue = queue.unwrap_or_default();
+        if self.ack.removes_messages() && !is_writable() {
+            return Ok(());
+        }
         let messages = fetch_messages(
             context.client()?,
             context.vhost(),
@@ -189,6 +202,9 @@ impl Get {
             self.ack,
         )?;
         show_messages(context, &messages)?;
+        if self.ack.removes_messages() {
+            require_written(queue, &messages)?;
+        }
         if messages.is_empty() {
             if is_paused_with_messages(context, queue) {
                 context.print_status("the queue is paused; `sluicectl peek` shows its messages");
@@ -229,6 +245,21 @@ fn fetch_messages(
     Ok(into_elements(messages))
 }
 
+/// Fails if messages that the broker has removed were not written, also to a closed pipe. The API
+/// settles a message before it responds, so standard error gets the only remaining copy.
+fn require_written(queue: &str, removed: &[Value]) -> Result<()> {
+    let Some(error) = write_error().filter(|_| !removed.is_empty()) else {
+        return Ok(());
+    };
+    for message in removed {
+        print_error(&message.to_string());
+    }
+    let count = count_of(removed.len(), "messages");
+    Err(Failure::cannot_write(STDOUT_NAME, error)
+        .while_doing(&format!("print {count} removed from queue '{queue}'"))
+        .next_step("save or publish again what is printed above, one message per line"))
+}
+
 /// Consume messages, removing them from the queue.
 #[derive(Args, Debug)]
 pub(crate) struct Consume {
@@ -251,7 +282,7 @@ const CONSUME_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_mil
 impl Consume {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let mut taken = 0;
-        while self.count == 0 || taken < self.count {
+        while (self.count == 0 || taken < self.count) && is_writable() {
             let messages = fetch_messages(
                 context.client()?,
                 context.vhost(),
@@ -262,6 +293,7 @@ impl Consume {
             taken += messages.len() as u64;
             if !messages.is_empty() {
                 show_messages(context, &messages)?;
+                require_written(&self.queue, &messages)?;
             } else if self.until_empty {
                 if is_paused_with_messages(context, &self.queue) {
                     return Err(self.paused_failure(context.vhost()));

@@ -6,7 +6,7 @@ use clap::{Args, CommandFactory};
 
 use super::Arguments;
 
-use crate::failure::{EX_UNAVAILABLE, Failure, Result};
+use crate::failure::{Failure, Result};
 
 /// Write the manual pages to a directory.
 #[derive(Args, Debug)]
@@ -19,9 +19,6 @@ impl ManPages {
     pub(crate) fn run(&self) -> Result<()> {
         std::fs::create_dir_all(&self.dir)
             .and_then(|()| clap_mangen::generate_to(Arguments::command(), &self.dir))
-            .map_err(|error| {
-                let what = format!("cannot write manual pages to {}", self.dir.display());
-                Failure::new(EX_UNAVAILABLE, what).why(error.to_string())
-            })
+            .map_err(|error| Failure::cannot_write(self.dir.display(), &error))
     }
 }
