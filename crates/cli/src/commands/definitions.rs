@@ -114,9 +114,7 @@ fn write(context: &CommandContext, file: &str, definitions: &Value) -> Result<()
         print(&text);
         return Ok(());
     }
-    fs::write(file, text).map_err(|error| {
-        Failure::new(EX_DATAERR, format!("cannot write {file}")).why(error.to_string())
-    })?;
+    fs::write(file, text).map_err(|error| Failure::cannot_write(file, &error))?;
     context.print_status(format!("{file}: {}", summarize_counts(definitions)));
     Ok(())
 }
