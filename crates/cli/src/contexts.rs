@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -84,12 +83,7 @@ impl SavedContexts {
         let dir = path.parent().unwrap_or(&path);
         fs::create_dir_all(dir).map_err(cannot)?;
         let draft = path.with_extension("yaml.new");
-        let mut options = fs::OpenOptions::new();
-        options.write(true).create(true).truncate(true);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let mut file = options.open(&draft).map_err(cannot)?;
-        file.write_all(text.as_bytes()).map_err(cannot)?;
+        crate::private_file::write(&draft, &text).map_err(cannot)?;
         fs::rename(&draft, &path).map_err(cannot)
     }
 

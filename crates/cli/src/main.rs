@@ -23,6 +23,7 @@ mod local_node;
 mod native;
 mod object_kinds;
 mod output;
+mod private_file;
 mod problems;
 mod progress;
 mod queue_counts;

@@ -5,6 +5,7 @@ mod for_rabbitmq;
 
 use std::fs;
 use std::io::Read;
+use std::path::Path;
 
 use clap::Subcommand;
 use management_api::definitions::{Difference, LISTS, differences};
@@ -114,7 +115,8 @@ fn write(context: &CommandContext, file: &str, definitions: &Value) -> Result<()
         print(&text);
         return Ok(());
     }
-    fs::write(file, text).map_err(|error| Failure::cannot_write(file, &error))?;
+    crate::private_file::write(Path::new(file), &text)
+        .map_err(|error| Failure::cannot_write(file, &error))?;
     context.print_status(format!("{file}: {}", summarize_counts(definitions)));
     Ok(())
 }
