@@ -41,7 +41,12 @@ fn load(options: TlsClientOptions) -> Result<OutgoingTls, ClientError> {
         client_certificate: options.identity,
         key_password: options.key_password.map(|password| password.0),
     };
-    OutgoingTls::load_with(&files, checks).map_err(tls_error)
+    let loaded = if options.is_restricted {
+        OutgoingTls::load_for_restricted_link(&files, checks)
+    } else {
+        OutgoingTls::load_for_link(&files, checks)
+    };
+    loaded.map_err(tls_error)
 }
 
 fn tls_error(error: impl std::fmt::Display) -> ClientError {

@@ -99,6 +99,8 @@ pub struct TlsClientOptions {
     pub without_server_name: bool,
     /// The most intermediate certificates that the broker may send.
     pub intermediates_max: Option<usize>,
+    /// Refuse the keys of this process's own TLS identities, and do not say why a file is unusable.
+    pub is_restricted: bool,
 }
 
 /// A password, which `Debug` does not show.

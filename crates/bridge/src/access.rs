@@ -38,6 +38,7 @@ impl RemoteAccess {
             return Ok(());
         }
         client.is_never_local = true;
+        client.tls.is_restricted = true;
         client.allowed_addresses = Some(self.allowed_addresses.clone());
         let Some(directory) = &self.tls_directory else {
             return Ok(());
@@ -157,7 +158,7 @@ mod tests {
             ParameterAuthor::External(user),
         ] {
             let client = restricted(&author, "/links/a/own.key").unwrap();
-            assert!(client.is_never_local);
+            assert!(client.is_never_local && client.tls.is_restricted);
             assert_eq!(client.allowed_addresses, Some(Vec::new()));
             for key in [
                 "/node.key",
@@ -170,5 +171,6 @@ mod tests {
         }
         let client = restricted(&ParameterAuthor::Operator, "/node.key").unwrap();
         assert!(!client.is_never_local && client.allowed_addresses.is_none());
+        assert!(!client.tls.is_restricted);
     }
 }

@@ -13,8 +13,20 @@ use crate::error::{TlsError, TlsFileError, file_error, refused};
 use crate::openssl_commands::{NEW_CERTIFICATE, Reissue, SIGNED_BY_CA, quoted};
 use crate::pem::{self, Section};
 
-/// Reads a certificate chain and its private key, and checks that they belong together.
+/// Like [`read_certified_key`], for an identity of the node itself, which no restricted link may use.
 pub(crate) fn certified_key(
+    certificate: &Path,
+    private_key: &Path,
+    password: Option<&str>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    let certified = read_certified_key(certificate, private_key, password, provider)?;
+    crate::node_keys::remember(&*certified.key, private_key, password);
+    Ok(certified)
+}
+
+/// Reads a certificate chain and its private key, and checks that they belong together.
+pub(crate) fn read_certified_key(
     certificate: &Path,
     private_key: &Path,
     password: Option<&str>,

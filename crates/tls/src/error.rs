@@ -14,6 +14,14 @@ pub enum TlsError {
         /// What is wrong with it.
         reason: TlsFileError,
     },
+    /// A file of a restricted link cannot be used. The text is the same for every cause, because
+    /// the causes describe what files hold.
+    #[error(
+        "the link's TLS files cannot be used; check that they are readable PEM files, that the key \
+         and its password fit the certificate, and that the key is not one of this node, which \
+         only an administrator's link may use; the node's log has the cause"
+    )]
+    RestrictedFile,
     /// The TLS library does not support a configured cipher suite.
     #[error("unknown cipher suite {name}; the supported suites are {}", known.join(", "))]
     CipherSuite {

@@ -18,6 +18,7 @@ mod error;
 mod handshake_error;
 mod load;
 mod mutual;
+mod node_keys;
 mod openssl_commands;
 mod outgoing;
 mod pem;

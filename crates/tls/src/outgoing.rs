@@ -1,7 +1,7 @@
 //! TLS for connections to other services, such as an identity provider or the HTTP API.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
@@ -13,9 +13,13 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error};
 
-use crate::credentials::{certificates, certified_key, trust_anchors};
-use crate::error::TlsError;
+use crate::credentials::{certificates, certified_key, read_certified_key, trust_anchors};
+use crate::error::{TlsError, refused};
 use crate::server_checks::{AdjustedVerifier, ServerChecks};
+
+/// Reads a certificate and its key, with the key's password.
+type ReadIdentity =
+    fn(&Path, &Path, Option<&str>, &CryptoProvider) -> Result<CertifiedKey, TlsError>;
 
 /// The files for connections to one service.
 #[derive(Clone, Default)]
@@ -46,6 +50,43 @@ impl OutgoingTls {
     /// # Errors
     /// Those of [`OutgoingTls::load`].
     pub fn load_with(options: &OutgoingTlsOptions, checks: ServerChecks) -> Result<Self, TlsError> {
+        Self::build(options, checks, certified_key)
+    }
+
+    /// Like [`OutgoingTls::load_with`], for a link, whose key does not count as one of the node.
+    ///
+    /// # Errors
+    /// Those of [`OutgoingTls::load`].
+    pub fn load_for_link(
+        options: &OutgoingTlsOptions,
+        checks: ServerChecks,
+    ) -> Result<Self, TlsError> {
+        Self::build(options, checks, read_certified_key)
+    }
+
+    /// Like [`OutgoingTls::load_for_link`], for an author who may neither use the node's keys nor
+    /// learn what its files hold.
+    ///
+    /// # Errors
+    /// [`TlsError::RestrictedFile`] for any file that cannot be used. Its cause is only logged.
+    pub fn load_for_restricted_link(
+        options: &OutgoingTlsOptions,
+        checks: ServerChecks,
+    ) -> Result<Self, TlsError> {
+        Self::build(options, checks, foreign_certified_key).map_err(|error| match error {
+            TlsError::File { .. } => {
+                tracing::warn!(%error, "the link of a policymaker cannot use a TLS file");
+                TlsError::RestrictedFile
+            }
+            other => other,
+        })
+    }
+
+    fn build(
+        options: &OutgoingTlsOptions,
+        checks: ServerChecks,
+        read_identity: ReadIdentity,
+    ) -> Result<Self, TlsError> {
         let provider = Arc::new(default_provider());
         let trusted = if checks.accept_any {
             Vec::new()
@@ -59,7 +100,7 @@ impl OutgoingTls {
         })?;
         let password = options.key_password.as_deref();
         let identity = match &options.client_certificate {
-            Some((certificate, key)) => Some(certified_key(certificate, key, password, &provider)?),
+            Some((certificate, key)) => Some(read_identity(certificate, key, password, &provider)?),
             None => None,
         };
         let mut config = client_config(provider, verifier, identity)
@@ -98,6 +139,21 @@ impl OutgoingTls {
         let connector = TlsConnector::from(self.config());
         connector.connect(name, stream).await
     }
+}
+
+/// Reads an identity whose key is not one of the node.
+fn foreign_certified_key(
+    certificate: &Path,
+    private_key: &Path,
+    password: Option<&str>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    let certified = read_certified_key(certificate, private_key, password, provider)?;
+    if crate::node_keys::includes(&*certified.key, provider) {
+        let why = "is a key of this node; give the link a certificate and a key of its own";
+        return Err(refused(private_key, why.to_owned()));
+    }
+    Ok(certified)
 }
 
 fn client_config(
