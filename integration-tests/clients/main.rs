@@ -19,6 +19,7 @@ mod link_commands;
 mod link_connections;
 mod link_imports;
 mod link_limits;
+mod link_passwords;
 mod link_targets;
 mod link_waits;
 mod load_generator;

@@ -36,6 +36,7 @@ mod identity;
 mod incidents;
 mod invariants;
 mod leader_transfer;
+mod link_passwords;
 mod link_restore;
 mod link_security;
 mod link_start;

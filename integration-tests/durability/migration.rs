@@ -281,3 +281,18 @@ fn a_migration_loses_nothing_although_each_broker_is_killed() {
     let shop = Connection::open_as(target.address(), &login).channel(1);
     assert_eq!(shop.get_soon("carts").text(), "cart");
 }
+
+#[test]
+fn a_policymaker_cannot_read_the_password_in_the_links_of_a_migration() {
+    let (source, target) = (start_source(), BrokerProcess::start());
+    report(migrate(&source, &target, "start"));
+    let api = target.http();
+    api.add_user("maker", "maker", ".*", ".*", ".*");
+    let user = json!({"password": "maker", "tags": "policymaker"});
+    api.put("/api/users/maker", &user);
+    assert!(api.get("/api/parameters").to_string().contains("s3cret"));
+    let request = api.request("GET", "/api/parameters");
+    let shown = request.as_user("maker", "maker").send().text;
+    assert!(shown.contains("mover:********@"), "{shown}");
+    assert!(!shown.contains("s3cret"), "{shown}");
+}

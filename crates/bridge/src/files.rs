@@ -71,6 +71,7 @@ impl FileParameter {
             name: self.name.as_str().into(),
             value: self.value.clone(),
             author: ParameterAuthor::File(node),
+            hides_passwords: false,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use amqp::{SHORT_STRING_BYTES_MAX, Table};
+use broker_core::link_keys::URIS_MAX;
 use broker_core::parameter_error::{ERROR_BYTES_MAX, Expected, ParameterError};
 use broker_core::policy_value::PolicyValue;
 use broker_core::secrets::{link_entry, link_value, uri_address};
@@ -11,8 +12,6 @@ use broker_core::value_checks::table_of;
 use crate::forward::AckMode;
 use crate::uri::LinkUri;
 
-/// The most URIs for one end of a link.
-const URIS_MAX: usize = 100;
 /// The longest delay or duration: ten years.
 const SECONDS_MAX: f64 = 10.0 * 365.0 * 86_400.0;
 

@@ -3,6 +3,8 @@
 //! This never runs when a change is applied, because logs hold parameters that release 0.1.0 stored
 //! without checking them.
 
+use broker_core::parameter_error::ParameterError;
+use broker_core::secrets::check_no_placeholder;
 use broker_core::{Metadata, MetadataChange};
 
 use crate::federation;
@@ -22,10 +24,14 @@ pub fn check_parameter(
         name,
         value,
         author,
+        ..
     } = change
     else {
         return Ok(());
     };
+    check_no_placeholder(component, name, value).map_err(|refusal| InvalidParameter {
+        errors: vec![ParameterError::Other(refusal.to_string())],
+    })?;
     match &**component {
         crate::shovel::COMPONENT => crate::shovel::check(metadata, vhost, name, value, author),
         federation::COMPONENT => federation::check_upstream(metadata, vhost, name, value, author),

@@ -224,6 +224,13 @@ pub struct ParameterDefinition {
         skip_serializing_if = "Option::is_none"
     )]
     pub author: Option<ParameterAuthor>,
+    /// Whether the author may not read the link's passwords.
+    #[serde(
+        default,
+        rename = "sluicemq_hides_passwords",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub hides_passwords: bool,
     /// See [`Metadata::keeps_unroutable`](crate::Metadata::keeps_unroutable). It is not part of the
     /// value, because RabbitMQ does not know `dest-mandatory`.
     #[serde(
@@ -243,6 +250,7 @@ impl ParameterDefinition {
             component: component.into(),
             name: name.into(),
             author: None,
+            hides_passwords: false,
             keeps_unroutable: false,
         }
     }

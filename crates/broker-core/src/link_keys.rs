@@ -6,6 +6,9 @@ pub const SHOVEL: &str = "shovel";
 /// The runtime parameter component of federation upstreams.
 pub const UPSTREAM: &str = "federation-upstream";
 
+/// The most URIs for one end of a link.
+pub const URIS_MAX: usize = 100;
+
 /// The keys of a shovel in a file.
 pub const SHOVEL_KEYS: &[&str] = &[
     "src-protocol",

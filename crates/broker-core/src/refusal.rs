@@ -545,6 +545,13 @@ pub enum Refusal {
         largest: ObjectKind,
         count: u64,
     },
+
+    // --- The passwords of links. ---
+    /// A link has the placeholder of a hidden password, and no stored password may take its place.
+    #[error(
+        "{what} has a placeholder for a hidden password, which keeps a stored one only if the host, port, user, virtual host and TLS options are unchanged; type the password"
+    )]
+    PasswordPlaceholder { what: Box<str> },
 }
 
 #[cfg(test)]

@@ -1,13 +1,18 @@
 //! Decides what is a secret, and removes it from whatever is shown, logged or recorded.
 //!
 //! Secrets are JSON Web Tokens, the logins and queries of URIs, and the values of certain keys. This
-//! file handles texts, and `values` handles keys and nested values. No other module has such rules.
+//! file handles texts, `values` handles keys and nested values, and `links` decides who reads the
+//! passwords of a link. No other module has such rules.
 
+mod link_uri;
+mod links;
 mod values;
 
 use std::borrow::Cow;
 use std::ops::Range;
 
+pub(crate) use self::links::with_stored_passwords;
+pub use self::links::{LinkEditor, check_no_placeholder};
 pub(crate) use self::values::{is_secret_key, is_uri_key};
 pub use self::values::{is_secret_link_entry, is_secret_setting, link_entry, link_value, masked};
 

@@ -133,6 +133,7 @@ mod tests {
                 name: "up".into(),
                 value: serde_json::from_value(json!({"uri": "amqp://h"})).unwrap(),
                 author: ParameterAuthor::Operator,
+                hides_passwords: false,
             },
             MetadataChange::ReplaceFilePolicies {
                 policies: Vec::new(),

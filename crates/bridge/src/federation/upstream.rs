@@ -211,7 +211,7 @@ impl Upstream {
     }
 
     /// Returns whether only its author may choose what it reads. The other policymakers of its vhost
-    /// can see the login in a parameter, but not one in a file, and a local URI has none.
+    /// can edit a parameter and keep its login, but not a file, and a local URI has no login.
     fn has_private_access(&self) -> bool {
         self.author.is_file() || self.uris.iter().any(LinkUri::is_local)
     }
@@ -571,6 +571,7 @@ mod tests {
                 name: name.into(),
                 value: value(json),
                 author: ParameterAuthor::Unknown,
+                hides_passwords: false,
             };
             metadata.apply(&change).unwrap();
         }
@@ -620,6 +621,7 @@ mod tests {
                     name: name.into(),
                     value: value(json),
                     author,
+                    hides_passwords: false,
                 };
                 metadata.apply(&change).unwrap();
             }

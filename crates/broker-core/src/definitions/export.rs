@@ -177,6 +177,7 @@ fn parameters(
         .filter(|p| !p.author.is_file())
         .map(|p| ParameterDefinition {
             author: (p.author != ParameterAuthor::Operator).then(|| p.author.clone()),
+            hides_passwords: p.hides_passwords,
             keeps_unroutable: metadata.keeps_unroutable(p),
             ..parameter(&p.component, &p.name, p.value.clone())
         });

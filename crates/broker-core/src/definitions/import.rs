@@ -21,13 +21,14 @@ use crate::arguments::QUEUE_TYPE;
 use crate::foreign_settings::{self, DEDUPLICATION};
 use crate::ids::NodeId;
 use crate::metadata::{
-    EVENT_EXCHANGE, Metadata, MetadataChange, QueueDeclaration, Vhost, VhostRecord,
-    has_changed_default, is_standard_exchange,
+    EVENT_EXCHANGE, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration, Vhost,
+    VhostRecord, has_changed_default, is_standard_exchange,
 };
 use crate::names::{UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, ResourceKind, Result};
+use crate::secrets::with_stored_passwords;
 use crate::settings::QueueKind;
 use crate::value_checks::table_of;
 
@@ -100,8 +101,8 @@ impl Definitions {
     ///
     /// # Errors
     /// `DefinitionsNameless`, `DefinitionsVhostMissing` for an element whose vhost neither exists
-    /// nor is defined, and those of `table_of` for arguments. Other errors occur only when the
-    /// changes are applied.
+    /// nor is defined, `PasswordPlaceholder` and `UpgradeUnfinished` for a link, and those of
+    /// `table_of` for arguments. Other errors occur only when the changes are applied.
     pub fn changes(&self, metadata: &Metadata) -> Result<Vec<MetadataChange>> {
         Ok(self.plan(metadata)?.changes)
     }
@@ -402,17 +403,46 @@ impl<'a> ImportPlanner<'a> {
                 let form = PolicyForm::of_map(&parameter.name, &value);
                 self.policy(vhost, PolicyScope::Operator, form);
             }
-            _ => {
-                let author = authors.choose(&vhost, parameter, &mut self.report);
-                self.changes.push(MetadataChange::SetParameter {
-                    component: parameter.component.clone(),
-                    vhost,
-                    name: parameter.name.clone(),
-                    value,
-                    author,
-                });
-            }
+            _ => self.link(vhost, parameter.clone(), authors)?,
         }
+        Ok(())
+    }
+
+    /// Sets a link. Its author gets to read no stored password that was hidden from that author.
+    fn link(
+        &mut self,
+        vhost: VhostName,
+        mut link: ParameterDefinition,
+        authors: &LinkAuthors<'_>,
+    ) -> Result<()> {
+        let metadata = self.metadata;
+        let stored = metadata.parameter(&link.component, &vhost, &link.name);
+        let kept = with_stored_passwords(&link.component, &link.name, &link.value, stored)?;
+        let is_kept = kept.is_some();
+        if let Some(value) = kept {
+            link.value = value;
+        }
+        let author = authors.choose(&vhost, &link, &mut self.report);
+        let was_hidden = match stored {
+            Some(stored) if stored.author == author => stored.hides_passwords,
+            _ => is_kept,
+        };
+        let is_user = matches!(
+            author,
+            ParameterAuthor::User(_) | ParameterAuthor::External(_)
+        );
+        let hides_passwords = is_user && (link.hides_passwords || was_hidden);
+        if hides_passwords {
+            metadata.check_can_hide_passwords()?;
+        }
+        self.changes.push(MetadataChange::SetParameter {
+            component: link.component,
+            vhost,
+            name: link.name,
+            value: link.value,
+            author,
+            hides_passwords,
+        });
         Ok(())
     }
 

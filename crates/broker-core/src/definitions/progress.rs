@@ -178,7 +178,7 @@ enum ReplaceableValue {
     Permission(Box<PermissionRecord>),
     TopicPermission(Box<TopicPermissionRecord>),
     Policy(Box<Policy>),
-    Parameter(PolicyValue, ParameterAuthor),
+    Parameter(PolicyValue, ParameterAuthor, bool),
     GlobalParameter(PolicyValue),
 }
 
@@ -218,7 +218,11 @@ impl ReplaceableValue {
                 ..
             } => {
                 let stored = metadata.parameter(component, vhost, name)?;
-                Self::Parameter(stored.value.clone(), stored.author.clone())
+                Self::Parameter(
+                    stored.value.clone(),
+                    stored.author.clone(),
+                    stored.hides_passwords,
+                )
             }
             C::SetGlobalParameter { name, .. } => {
                 let mut all = metadata.global_parameters();

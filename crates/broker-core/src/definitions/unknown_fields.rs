@@ -67,6 +67,7 @@ const LISTS: [(&str, &[&str]); 10] = [
             "component",
             "value",
             "sluicemq_author",
+            "sluicemq_hides_passwords",
             "sluicemq_keeps_unroutable",
         ],
     ),

@@ -396,7 +396,11 @@ impl Metadata {
                 name,
                 value,
                 author,
-            } => self.set_parameter(component, vhost, name, value, author, events),
+                hides_passwords,
+            } => {
+                let author = (author, *hides_passwords);
+                self.set_parameter(component, vhost, name, value, author, events)
+            }
             C::SetParameterPaused {
                 component,
                 vhost,

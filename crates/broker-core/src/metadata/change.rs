@@ -146,6 +146,9 @@ pub enum MetadataChange {
             skip_serializing_if = "ParameterAuthor::is_unknown"
         )]
         author: ParameterAuthor,
+        /// See `Parameter::hides_passwords`. It needs `Feature::SafeDefaults`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        hides_passwords: bool,
     },
     /// Pauses or resumes the link of a runtime parameter. Does nothing if there is none.
     SetParameterPaused {

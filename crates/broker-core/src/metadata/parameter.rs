@@ -3,8 +3,8 @@
 use super::event::MetadataEvent;
 use super::record::{Parameter, ParameterAuthor, PauseCause};
 use super::size_limits::PARAMETERS_MAX;
-use super::{Metadata, check_capacity, check_name_length};
-use crate::names::{NAME_BYTES_MAX, VhostName};
+use super::{Feature, Metadata, check_capacity, check_name_length};
+use crate::names::{NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
 
@@ -86,7 +86,7 @@ impl Metadata {
         vhost: &VhostName,
         name: &str,
         value: &PolicyValue,
-        author: &ParameterAuthor,
+        (author, hides_passwords): (&ParameterAuthor, bool),
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.check_set_parameter(component, vhost, name)?;
@@ -97,6 +97,7 @@ impl Metadata {
             name: name.into(),
             value: value.clone(),
             author: author.clone(),
+            hides_passwords,
             paused: before.is_some_and(|before| before.paused),
             pause_cause: before.and_then(|before| before.pause_cause),
             is_of_release_0_2_0: before.is_some_and(|before| before.is_of_release_0_2_0),
@@ -114,6 +115,28 @@ impl Metadata {
             created,
         });
         Ok(())
+    }
+
+    /// Checks that every node knows [`Parameter::hides_passwords`].
+    pub(crate) fn check_can_hide_passwords(&self) -> Result<()> {
+        if self.has_feature(Feature::SafeDefaults) {
+            return Ok(());
+        }
+        Err(Refusal::UpgradeUnfinished {
+            what: "a link that keeps the password of another author".into(),
+        })
+    }
+
+    /// Hides from a new user the passwords that a deleted user of that name has typed.
+    pub(super) fn hide_passwords_from(&mut self, user: &UserName) {
+        if !self.has_feature(Feature::SafeDefaults) {
+            return;
+        }
+        let author = ParameterAuthor::User(user.clone());
+        let vhosts = self.vhosts.values_mut();
+        for link in vhosts.flat_map(|vhost| vhost.parameters.values_mut()) {
+            link.hides_passwords |= link.author == author;
+        }
     }
 
     pub(super) fn set_parameter_paused(

@@ -250,6 +250,9 @@ pub struct Parameter {
     /// Who set it.
     #[serde(default, skip_serializing_if = "ParameterAuthor::is_unknown")]
     pub author: ParameterAuthor,
+    /// Whether its passwords are hidden from its author too, because somebody else has typed them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hides_passwords: bool,
     /// Whether the link that it defines is paused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,

@@ -60,6 +60,9 @@ impl Metadata {
         self.check_put_user(user)?;
         let created = !self.users.contains_key(user);
         self.users.entry(user.clone()).or_default().record = record;
+        if created {
+            self.hide_passwords_from(user);
+        }
         self.record_user_put(user, created, events);
         Ok(())
     }

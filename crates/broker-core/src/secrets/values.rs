@@ -25,7 +25,7 @@ const SECRET_WORDS: [&str; 11] = [
 const SECRET_SETTING_WORDS: [&str; 3] = ["passphrase", "password", "secret"];
 
 /// Replaces a secret in the definition of a link.
-const LINK_SECRET: &str = "********";
+pub(super) const LINK_SECRET: &str = "********";
 
 /// Returns whether a key of unknown meaning may name a secret.
 pub(crate) fn is_secret_key(key: &str) -> bool {

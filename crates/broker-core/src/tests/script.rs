@@ -341,6 +341,7 @@ impl MetadataScriptRunner {
                 name: words.next().into(),
                 value: PolicyValue::text(words.next()),
                 author: Default::default(),
+                hides_passwords: false,
             },
             "clear-parameter" => MetadataChange::ClearParameter {
                 vhost: Self::vhost_name(words),

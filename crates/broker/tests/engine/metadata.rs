@@ -169,6 +169,7 @@ impl Generator {
                 name: name.into(),
                 value: self.term(),
                 author: Default::default(),
+                hides_passwords: false,
             },
             12 | 13 => MetadataChange::SetGlobalParameter {
                 name: name.into(),

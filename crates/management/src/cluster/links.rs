@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bridge::{Bridges, LinkId, LinkStatus};
 use broker_core::metadata::ParameterAuthor;
+use broker_core::secrets::LinkEditor;
 use broker_core::{Metadata, MetadataChange};
 
 use crate::access::Caller;
@@ -81,6 +82,14 @@ pub(crate) fn timestamp(status: &LinkStatus) -> String {
     let time = date_of(status.since_ms);
     let seconds = time.split('.').next().unwrap_or_default();
     seconds.replace('T', " ")
+}
+
+/// Returns the caller as somebody who reads and sets links.
+pub(crate) fn editor(caller: &Caller) -> LinkEditor {
+    LinkEditor {
+        author: author(caller),
+        is_administrator: caller.is_administrator(),
+    }
 }
 
 /// Returns the author to record for a parameter that the caller sets.

@@ -49,8 +49,8 @@ pub(super) fn paths() -> RouteTable {
 }
 
 /// Returns all parameters of a vhost, including its limits and operator policies. The shovels and
-/// upstreams of the configuration are left out.
-fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
+/// upstreams of the configuration are left out, and so are the passwords that the caller may not read.
+fn of_vhost(caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
         vhost: vhost.name().to_string(),
@@ -74,11 +74,18 @@ fn of_vhost(vhost: &Vhost) -> Vec<Parameter> {
         });
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
+    let editor = links::editor(caller);
     let own = vhost.parameters().filter(|own| !own.author.is_file());
-    own.map(|own| parameter(&own.component, &own.name, render::policy_value(&own.value)))
-        .chain(limits)
-        .chain(policies)
-        .collect()
+    own.map(|own| {
+        parameter(
+            &own.component,
+            &own.name,
+            render::policy_value(&editor.view(own)),
+        )
+    })
+    .chain(limits)
+    .chain(policies)
+    .collect()
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
@@ -107,7 +114,9 @@ fn list_visible(
         .vhosts()
         .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
     query.respond_unpaged(
-        seen.flat_map(of_vhost).filter(is_wanted).collect(),
+        seen.flat_map(|vhost| of_vhost(caller, vhost))
+            .filter(is_wanted)
+            .collect(),
         render::json,
     )
 }
@@ -121,7 +130,7 @@ async fn list_of_vhost(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &vhost)?;
-    let all = of_vhost(metadata.vhost(&vhost)?).into_iter();
+    let all = of_vhost(&caller, metadata.vhost(&vhost)?).into_iter();
     let rows = all.filter(|parameter| parameter.component == component);
     Ok(query.respond_unpaged(rows.collect(), render::json))
 }
@@ -135,7 +144,7 @@ async fn one(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &vhost)?;
-    let mut all = of_vhost(metadata.vhost(&vhost)?).into_iter();
+    let mut all = of_vhost(&caller, metadata.vhost(&vhost)?).into_iter();
     let found = all.find(|parameter| parameter.component == component && parameter.name == name);
     Ok(query.respond_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
 }
@@ -192,13 +201,8 @@ async fn put(
             ))
         }
         _ => {
-            let change = MetadataChange::SetParameter {
-                component: component.as_str().into(),
-                vhost: vhost.clone(),
-                name: name.as_str().into(),
-                value,
-                author: links::author(&caller),
-            };
+            let editor = links::editor(&caller);
+            let change = editor.set(&api.broker().metadata(), &component, &vhost, &name, value)?;
             links::check_change(&api, &change)?;
             let outcome = api.apply(change).await?;
             Ok(put_status(&outcome))

@@ -196,6 +196,7 @@ impl Pipeline {
                     name: name.as_str().into(),
                     value: map_of(keys),
                     author: ParameterAuthor::Operator,
+                    hides_passwords: false,
                 }
             };
             let (source_exchange, target_exchange) = (source.route(from).0, target.route(to).0);

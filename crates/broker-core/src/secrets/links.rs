@@ -1,0 +1,390 @@
+//! Decides who may read the passwords of a link, and keeps them when a hidden value is put back.
+
+use super::values::LINK_SECRET;
+use super::{
+    SCHEME_END, UriSecret, contains_token, is_secret_key, is_uri_key, link_uri, uri_secret,
+};
+use crate::link_keys::URIS_MAX;
+use crate::metadata::{Metadata, MetadataChange, Parameter, ParameterAuthor};
+use crate::names::VhostName;
+use crate::policy_value::PolicyValue;
+use crate::refusal::{Refusal, Result};
+
+/// The endings of the keys that decide where a link sends its arguments and messages.
+const ROUTE_KEY_ENDS: [&str; 4] = ["uri", "queue", "exchange", "exchange-key"];
+
+/// Somebody who reads or sets the parameters of links.
+#[derive(Clone, Debug)]
+pub struct LinkEditor {
+    /// The author that is recorded for the links that this user sets.
+    pub author: ParameterAuthor,
+    /// Whether the user is an administrator now.
+    pub is_administrator: bool,
+}
+
+impl LinkEditor {
+    fn may_read_passwords(&self, link: &Parameter) -> bool {
+        self.is_administrator || (link.author == self.author && !link.hides_passwords)
+    }
+
+    /// Returns the value of a link, with placeholders for the passwords that this user may not read.
+    pub fn view(&self, link: &Parameter) -> PolicyValue {
+        if self.may_read_passwords(link) {
+            link.value.clone()
+        } else {
+            hidden_link(&link.value)
+        }
+    }
+
+    /// Returns the change with which this user sets a link. Placeholders keep the stored passwords.
+    ///
+    /// # Errors
+    /// `PasswordPlaceholder` and `UpgradeUnfinished`.
+    pub fn set(
+        &self,
+        metadata: &Metadata,
+        component: &str,
+        vhost: &VhostName,
+        name: &str,
+        value: PolicyValue,
+    ) -> Result<MetadataChange> {
+        let stored = metadata.parameter(component, vhost, name);
+        let stored = stored.filter(|link| !link.author.is_file());
+        let kept = with_stored_passwords(component, name, &value, stored)?;
+        let hides_passwords =
+            kept.is_some() && stored.is_some_and(|link| !self.may_read_passwords(link));
+        if hides_passwords {
+            metadata.check_can_hide_passwords()?;
+        }
+        Ok(MetadataChange::SetParameter {
+            component: component.into(),
+            vhost: vhost.clone(),
+            name: name.into(),
+            value: kept.unwrap_or(value),
+            author: self.author.clone(),
+            hides_passwords,
+        })
+    }
+}
+
+/// Checks that the value of a link has no placeholder.
+///
+/// # Errors
+/// `PasswordPlaceholder`.
+pub fn check_no_placeholder(component: &str, name: &str, value: &PolicyValue) -> Result<()> {
+    with_stored_passwords(component, name, value, None).map(drop)
+}
+
+/// Returns the value with the stored passwords for its placeholders, or `None` if it has none.
+pub(crate) fn with_stored_passwords(
+    component: &str,
+    name: &str,
+    value: &PolicyValue,
+    stored: Option<&Parameter>,
+) -> Result<Option<PolicyValue>> {
+    let has_any = match value {
+        PolicyValue::Map(entries) => entries.iter().any(|(key, own)| has_placeholder(key, own)),
+        other => has_placeholder("", other),
+    };
+    if !has_any {
+        return Ok(None);
+    }
+    match stored.and_then(|stored| restored_link(value, &stored.value)) {
+        Some(restored) => Ok(Some(restored)),
+        None => Err(Refusal::PasswordPlaceholder {
+            what: format!("{component} '{name}'").into(),
+        }),
+    }
+}
+
+fn hidden_link(value: &PolicyValue) -> PolicyValue {
+    let PolicyValue::Map(entries) = value else {
+        return hidden_setting("", value);
+    };
+    let entries = entries.iter().map(|(key, own)| {
+        let shown = if is_uri_key(key) {
+            hidden_uris(key, own)
+        } else {
+            hidden_setting(key, own)
+        };
+        (key.clone(), shown)
+    });
+    PolicyValue::Map(entries.collect())
+}
+
+fn hidden_uris(key: &str, value: &PolicyValue) -> PolicyValue {
+    match value {
+        PolicyValue::Text(uri) => PolicyValue::text(link_uri::hidden(uri)),
+        PolicyValue::List(items) => {
+            PolicyValue::List(items.iter().map(|own| hidden_uris(key, own)).collect())
+        }
+        other => hidden_setting(key, other),
+    }
+}
+
+/// Hides the secrets in anything but the link's own URIs, such as a token in a header.
+fn hidden_setting(key: &str, value: &PolicyValue) -> PolicyValue {
+    match value {
+        PolicyValue::Text(text) if is_secret_text(key, text) => PolicyValue::text(LINK_SECRET),
+        PolicyValue::List(items) => {
+            PolicyValue::List(items.iter().map(|own| hidden_setting(key, own)).collect())
+        }
+        PolicyValue::Map(entries) => {
+            let is_inherited = is_secret_key(key) || is_uri_key(key);
+            let entries = entries.iter().map(|(name, own)| {
+                let key = if is_inherited { key } else { &**name };
+                (name.clone(), hidden_setting(key, own))
+            });
+            PolicyValue::Map(entries.collect())
+        }
+        other => other.clone(),
+    }
+}
+
+fn is_secret_text(key: &str, text: &str) -> bool {
+    let is_uri = is_uri_key(key) || text.contains(SCHEME_END);
+    is_secret_key(key) || contains_token(text) || (is_uri && uri_secret(text) != UriSecret::None)
+}
+
+fn has_placeholder(key: &str, value: &PolicyValue) -> bool {
+    match value {
+        PolicyValue::Text(uri) if is_uri_key(key) => link_uri::has_placeholder(uri),
+        PolicyValue::Text(text) => &**text == LINK_SECRET,
+        PolicyValue::List(items) => items.iter().any(|own| has_placeholder(key, own)),
+        PolicyValue::Map(entries) => entries.iter().any(|(_, own)| has_placeholder("", own)),
+        _ => false,
+    }
+}
+
+fn restored_link(edited: &PolicyValue, stored: &PolicyValue) -> Option<PolicyValue> {
+    let (PolicyValue::Map(entries), PolicyValue::Map(stored_entries)) = (edited, stored) else {
+        return restored_setting("", edited, stored);
+    };
+    let mut restored = Vec::new();
+    let mut keeps_setting = false;
+    for (key, own) in entries {
+        let value = if !has_placeholder(key, own) {
+            own.clone()
+        } else if is_uri_key(key) {
+            restored_uris(own, stored.get(key)?)?
+        } else {
+            keeps_setting = true;
+            restored_setting(key, own, stored.get(key)?)?
+        };
+        restored.push((key.clone(), value));
+    }
+    let restored = PolicyValue::Map(restored);
+    // A header or an argument could be read at another destination.
+    let is_rerouted = entries.iter().chain(stored_entries).any(|(key, _)| {
+        ROUTE_KEY_ENDS.iter().any(|end| key.ends_with(end)) && restored.get(key) != stored.get(key)
+    });
+    (!(keeps_setting && is_rerouted)).then_some(restored)
+}
+
+fn restored_setting(key: &str, edited: &PolicyValue, stored: &PolicyValue) -> Option<PolicyValue> {
+    let is_unchanged = hidden_setting(key, stored).is_equivalent(edited);
+    is_unchanged.then(|| stored.clone())
+}
+
+/// Restores a URI or a list of them. Each prefers the stored URI at its own position.
+fn restored_uris(edited: &PolicyValue, stored: &PolicyValue) -> Option<PolicyValue> {
+    let stored: Vec<&str> = match stored {
+        PolicyValue::List(items) => items.iter().filter_map(PolicyValue::as_text).collect(),
+        single => Vec::from_iter(single.as_text()),
+    };
+    let restore = |(index, uri): (usize, &PolicyValue)| -> Option<PolicyValue> {
+        let uri = uri.as_text()?;
+        if !link_uri::has_placeholder(uri) {
+            return Some(PolicyValue::text(uri));
+        }
+        let candidates = stored.get(index).into_iter().chain(&stored);
+        let candidates: Vec<&str> = candidates.copied().collect();
+        link_uri::restored(uri, &candidates).map(PolicyValue::text)
+    };
+    match edited {
+        PolicyValue::List(items) if items.len() <= URIS_MAX => {
+            let uris: Option<Vec<_>> = items.iter().enumerate().map(restore).collect();
+            uris.map(PolicyValue::List)
+        }
+        single => restore((0, single)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::definitions::{Definitions, ExporterInfo};
+    use crate::names::UserName;
+
+    const STORED: &str = "amqp://u:pw@h";
+    const SHOWN: &str = "amqp://u:********@h";
+
+    fn value(json: Value) -> PolicyValue {
+        serde_json::from_value(json).unwrap()
+    }
+
+    fn user(name: &str) -> LinkEditor {
+        LinkEditor {
+            author: ParameterAuthor::User(UserName::new(name)),
+            is_administrator: false,
+        }
+    }
+
+    fn import(metadata: &mut Metadata, definitions: Value) -> Result<()> {
+        let definitions: Definitions = serde_json::from_value(definitions).unwrap();
+        for change in definitions.changes(metadata)? {
+            metadata.apply(&change)?;
+        }
+        Ok(())
+    }
+
+    fn definitions(uri: &str, author: Value) -> Value {
+        json!({
+            "vhosts": [{"name": "v"}],
+            "users": [{"name": "ann"}, {"name": "bob"}],
+            "parameters": [{"vhost": "v", "component": "shovel", "name": "s",
+                "value": {"src-uri": uri}, "sluicemq_author": author}],
+        })
+    }
+
+    fn with_link(mut metadata: Metadata, author: Value) -> Metadata {
+        import(&mut metadata, definitions(STORED, author)).unwrap();
+        metadata
+    }
+
+    fn with_link_of_ann() -> Metadata {
+        with_link(Metadata::with_all_features(), json!({"user": "ann"}))
+    }
+
+    fn link(metadata: &Metadata) -> &Parameter {
+        let found = metadata.parameter("shovel", &VhostName::new("v"), "s");
+        found.unwrap()
+    }
+
+    fn reads(editor: &LinkEditor, metadata: &Metadata) -> bool {
+        editor.view(link(metadata)) == link(metadata).value
+    }
+
+    fn set(editor: &LinkEditor, metadata: &mut Metadata, uri: &str) -> Result<()> {
+        let keys = value(json!({"src-uri": uri}));
+        let change = editor.set(metadata, "shovel", &VhostName::new("v"), "s", keys)?;
+        metadata.apply(&change).map(drop)
+    }
+
+    #[test]
+    fn only_administrators_and_the_author_read_a_password() {
+        let administrator = LinkEditor {
+            is_administrator: true,
+            ..user("root")
+        };
+        let external = LinkEditor {
+            author: ParameterAuthor::External(UserName::new("ann")),
+            is_administrator: false,
+        };
+        let editors = [administrator, user("ann"), external, user("bob")];
+        for (author, expected) in [
+            (json!({"user": "ann"}), [true, true, false, false]),
+            (json!({"external": "ann"}), [true, false, true, false]),
+            (json!("unknown"), [true, false, false, false]),
+            (Value::Null, [true, false, false, false]),
+        ] {
+            let metadata = with_link(Metadata::default(), author);
+            assert_eq!(
+                editors.each_ref().map(|own| reads(own, &metadata)),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_kept_password_stays_hidden_until_it_is_typed() {
+        let (mut metadata, bob) = (with_link_of_ann(), user("bob"));
+        for _ in 0..2 {
+            set(&bob, &mut metadata, SHOWN).unwrap();
+            assert_eq!(link(&metadata).value, value(json!({"src-uri": STORED})));
+            assert!(!reads(&bob, &metadata) && !reads(&user("ann"), &metadata));
+        }
+        let exporter = ExporterInfo {
+            rabbitmq_version: "4.3.6".into(),
+            product_name: "P".into(),
+            product_version: "0".into(),
+            cluster_name: "c".into(),
+        };
+        let exported = json!(Definitions::of_cluster(&metadata, &exporter));
+        let mut copy = Metadata::with_all_features();
+        import(&mut copy, exported).unwrap();
+        assert!(!reads(&bob, &copy));
+        import(&mut copy, definitions(STORED, Value::Null)).unwrap();
+        assert!(!reads(&bob, &copy));
+
+        set(&bob, &mut metadata, "amqp://u:own@h").unwrap();
+        assert!(reads(&bob, &metadata));
+    }
+
+    #[test]
+    fn an_import_keeps_a_password_without_showing_it_to_a_new_author() {
+        let mut metadata = with_link_of_ann();
+        let elsewhere = definitions("amqp://u:********@g", Value::Null);
+        let refused = import(&mut metadata, elsewhere);
+        assert_matches!(refused, Err(Refusal::PasswordPlaceholder { .. }));
+        import(&mut metadata, definitions(SHOWN, Value::Null)).unwrap();
+        assert!(reads(&user("ann"), &metadata));
+        import(&mut metadata, definitions(SHOWN, json!({"user": "bob"}))).unwrap();
+        assert_eq!(link(&metadata).value, value(json!({"src-uri": STORED})));
+        assert!(!reads(&user("bob"), &metadata));
+    }
+
+    #[test]
+    fn a_new_user_with_the_name_of_the_author_reads_nothing() {
+        let mut metadata = with_link_of_ann();
+        let ann = json!({"users": [{"name": "ann", "tags": "policymaker"}]});
+        import(&mut metadata, ann.clone()).unwrap();
+        assert!(reads(&user("ann"), &metadata));
+        let deletion = MetadataChange::DeleteUser {
+            user: UserName::new("ann"),
+        };
+        metadata.apply(&deletion).unwrap();
+        import(&mut metadata, ann).unwrap();
+        assert!(!reads(&user("ann"), &metadata));
+    }
+
+    #[test]
+    fn during_an_upgrade_only_a_reader_can_keep_a_password() {
+        let mut metadata = with_link(Metadata::default(), json!({"user": "ann"}));
+        let refused = set(&user("bob"), &mut metadata, SHOWN);
+        assert_matches!(refused, Err(Refusal::UpgradeUnfinished { .. }));
+        set(&user("ann"), &mut metadata, SHOWN).unwrap();
+        assert!(reads(&user("ann"), &metadata));
+    }
+
+    #[test]
+    fn a_list_of_uris_can_be_reordered_and_extended() {
+        let stored = value(json!({"uri": ["amqp://u:one@a", "amqp://u:two@b"]}));
+        let edited = json!({"uri": ["amqp://u:********@b", "amqp://c", "amqp://u:********@a"]});
+        assert_eq!(
+            restored_link(&value(edited), &stored),
+            Some(value(
+                json!({"uri": ["amqp://u:two@b", "amqp://c", "amqp://u:one@a"]})
+            ))
+        );
+    }
+
+    #[test]
+    fn a_secret_header_is_kept_only_on_the_same_route() {
+        let shovel = |queue: &str, token: &str| {
+            value(json!({
+                "dest-queue": queue,
+                "dest-publish-properties": {"headers": {"x-token": token}},
+            }))
+        };
+        let stored = shovel("out", "secret");
+        assert_eq!(hidden_link(&stored), shovel("out", LINK_SECRET));
+        assert_eq!(restored_link(&shovel("own", LINK_SECRET), &stored), None);
+        let restored = restored_link(&shovel("out", LINK_SECRET), &stored);
+        assert_eq!(restored, Some(stored));
+    }
+}
