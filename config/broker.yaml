@@ -157,9 +157,14 @@ auth:
   # ANONYMOUS logs in as anonymous_user. EXTERNAL takes the user name from the client certificate
   # (see tls.login_from) and is offered only to clients that presented one. Scope: local.
   mechanisms: [ANONYMOUS, AMQPLAIN, PLAIN]
-  # Users that can log in only from this machine. Everybody knows guest's password: remove guest
-  # from this list only in closed networks. Scope: shared.
-  loopback_users: [guest]
+  # Users that can log in only from this machine, whatever their password. Default: guest, or nobody
+  # with guest_from_private_networks. An account whose password is guest is restricted in the same
+  # way under any name, unless this key is a list without guest. Scope: shared.
+  #   loopback_users: [guest, monitor]
+  loopback_users: null
+  # Whether an account whose password is guest can also log in from private networks, as in the
+  # container image. A user that loopback_users lists cannot. Scope: local.
+  guest_from_private_networks: false
   # The credentials that ANONYMOUS logs in with. They are checked like any others, including
   # against loopback_users, so changing guest's password disables it. So does a null user.
   # Scope: local.

@@ -3,7 +3,7 @@
 # policies.d/*.yaml. The broker reloads these files when they change. config/broker.yaml in the
 # repository describes every key.
 auth:
-  # Clients never reach a container over loopback, so guest may log in from any address, as in
-  # RabbitMQ's image. Set RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS if other machines can
-  # reach the ports.
-  loopback_users: []
+  # Clients never reach a container over loopback, so the password guest also logs in from private
+  # networks. Set RABBITMQ_DEFAULT_USER and RABBITMQ_DEFAULT_PASS if other machines can reach the
+  # ports.
+  guest_from_private_networks: true

@@ -29,6 +29,7 @@ mod oauth2;
 mod policy_files;
 mod policy_outcomes;
 mod proxy_protocol;
+mod public_addresses;
 mod queue_changes;
 mod queue_permissions;
 mod quorum_consumers;

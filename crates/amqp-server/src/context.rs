@@ -55,6 +55,7 @@ impl ConnectionContext {
             address: endpoint.peer.ip(),
             certificate_name: named.and_then(|tls| tls.certificate_name.clone()),
             legacy_certificate_name: named.and_then(|tls| tls.legacy_certificate_name.clone()),
+            is_never_local: false,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Authenticates logins: chooses the SASL mechanisms to offer, verifies passwords and certificate
-//! names, and restricts loopback users to local connections.
+//! names, and restricts the addresses of loopback users and of the password `guest`.
 
 mod chained;
 
@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 
 use crate::backend::InternalBackend;
 use crate::chain::{Chain, ChainLink};
+use crate::guest_password::{GUEST, GuestPasswordFrom};
 use crate::mechanism::{Credentials, MalformedResponse, Mechanism};
 use crate::password::{HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm};
 
@@ -47,18 +48,21 @@ pub struct AuthPolicy {
     pub mechanisms: Vec<Mechanism>,
     /// The users that may connect only from a loopback address.
     pub loopback_users: Vec<String>,
+    /// Where an account with the password `guest` may connect from, whatever its name.
+    pub guest_password_from: GuestPasswordFrom,
     /// The user name and password that ANONYMOUS logs in with. `None` disables the mechanism. The
     /// password is verified like any other, so changing the user's password ends anonymous logins.
     pub anonymous: Option<(String, String)>,
 }
 
 impl Default for AuthPolicy {
-    /// Returns RabbitMQ's defaults.
+    /// Returns the policy of the default settings.
     fn default() -> Self {
-        let guest = || "guest".to_owned();
+        let guest = || GUEST.to_owned();
         Self {
             mechanisms: vec![Mechanism::Anonymous, Mechanism::AmqPlain, Mechanism::Plain],
             loopback_users: vec![guest()],
+            guest_password_from: GuestPasswordFrom::Loopback,
             anonymous: Some((guest(), guest())),
         }
     }
@@ -69,6 +73,7 @@ impl std::fmt::Debug for AuthPolicy {
         f.debug_struct("AuthPolicy")
             .field("mechanisms", &self.mechanisms)
             .field("loopback_users", &self.loopback_users)
+            .field("guest_password_from", &self.guest_password_from)
             .field("anonymous", &self.anonymous.as_ref().map(|(user, _)| user))
             .finish()
     }
@@ -131,9 +136,21 @@ pub enum AuthRefusal {
     },
     /// The user may connect only from a loopback address.
     #[error(
-        "user {user:?} can only connect via localhost (a loopback address), but connected from {peer}"
+        "user {user:?} can only connect via localhost (a loopback address), but connected from {peer}; \
+         log in as another user, or set auth.loopback_users to a list without this one"
     )]
     LoopbackOnly {
+        /// The user name.
+        user: String,
+        /// The client's address.
+        peer: IpAddr,
+    },
+    /// The user's password is the well-known one, which is not accepted from this address.
+    #[error(
+        "user {user:?} has the default password, which is not accepted from {peer}; change it with \
+         `sluicectl change_password`, or set auth.loopback_users to [] to accept it from everywhere"
+    )]
+    GuestPassword {
         /// The user name.
         user: String,
         /// The client's address.
@@ -169,6 +186,7 @@ impl AuthRefusal {
             | Self::NoPasswordLogin { user }
             | Self::NotAccepted { user, .. }
             | Self::LoopbackOnly { user, .. }
+            | Self::GuestPassword { user, .. }
             | Self::DamagedHash { user, .. } => user,
             Self::MechanismNotOffered { .. } | Self::NoCertificateName | Self::Malformed(_) => "",
         }
@@ -191,6 +209,8 @@ pub struct LoginClient {
     pub certificate_name: Option<String>,
     /// An older form of that name. It is used if no user has `certificate_name`.
     pub legacy_certificate_name: Option<String>,
+    /// Whether the client connects on behalf of somebody else, who must not gain from its address.
+    pub is_never_local: bool,
 }
 
 impl From<IpAddr> for LoginClient {
@@ -199,6 +219,7 @@ impl From<IpAddr> for LoginClient {
             address,
             certificate_name: None,
             legacy_certificate_name: None,
+            is_never_local: false,
         }
     }
 }
@@ -306,11 +327,27 @@ impl Authenticator {
         Ok(Claim { user, password })
     }
 
-    fn check_loopback(&self, user: &str, peer: IpAddr) -> Result<(), AuthRefusal> {
-        let bound = self.policy.load();
-        if bound.loopback_users.iter().any(|bound| bound == user) && !is_loopback(peer) {
+    /// Checks that a user whose credentials were accepted may connect from `peer`. A login by
+    /// certificate has no password, and is judged by that of the stored user.
+    fn check_address(
+        &self,
+        user: &str,
+        password: Option<&[u8]>,
+        peer: IpAddr,
+    ) -> Result<(), AuthRefusal> {
+        let policy = self.policy.load();
+        if policy.loopback_users.iter().any(|local| local == user) && !is_loopback(peer) {
             let user = user.to_owned();
             return Err(AuthRefusal::LoopbackOnly { user, peer });
+        }
+        let guest = GUEST.as_bytes();
+        let has_guest_password = match password {
+            Some(password) => password == guest,
+            None => self.internal.verify(user.as_bytes(), Some(guest)).is_ok(),
+        };
+        if has_guest_password && !policy.guest_password_from.admits(peer) {
+            let user = user.to_owned();
+            return Err(AuthRefusal::GuestPassword { user, peer });
         }
         Ok(())
     }
@@ -326,7 +363,7 @@ impl Authenticator {
         let user = String::from_utf8_lossy(user).into_owned();
         // Checked after the password, so the log reveals the loopback restriction only for attempts
         // with the correct password.
-        self.check_loopback(&user, peer)?;
+        self.check_address(&user, password, peer)?;
         Ok((user, tags))
     }
 }

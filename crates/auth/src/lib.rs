@@ -13,6 +13,7 @@ mod authenticator;
 pub mod backend;
 mod chain;
 mod first_user;
+mod guest_password;
 mod login_throttle;
 mod mechanism;
 mod password;
@@ -26,6 +27,7 @@ pub use chain::{
     SecretRefusal,
 };
 pub use first_user::{FIRST_USER_FILE_BYTES_MAX, FirstUser, FirstUserError};
+pub use guest_password::GuestPasswordFrom;
 pub use login_throttle::LoginThrottle;
 pub use mechanism::{Credentials, MalformedResponse, Mechanism};
 pub use password::{HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm};

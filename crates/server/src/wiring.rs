@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use amqp_server::{AmqpServerOptions, ServerIdentity};
-use auth::{AuthPolicy, FirstUser, FirstUserError, Mechanism};
+use auth::{AuthPolicy, FirstUser, FirstUserError, GuestPasswordFrom, Mechanism};
 use broker::{
     BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, FlowOptions, LinkSecurity,
     TcpNetwork,
@@ -55,7 +55,8 @@ pub(crate) fn auth_policy(settings: &Settings) -> AuthPolicy {
     let anonymous = auth.anonymous_user.as_ref();
     AuthPolicy {
         mechanisms: mechanisms.collect(),
-        loopback_users: auth.loopback_users.clone(),
+        loopback_users: auth.local_users(),
+        guest_password_from: GuestPasswordFrom::of(auth),
         anonymous: anonymous
             .map(|user| (user.clone(), auth.anonymous_password.reveal().to_owned())),
     }

@@ -18,6 +18,9 @@ use crate::scalar::HINT_MARK;
 use crate::sections::Settings;
 use crate::yaml::{self, LocateTarget};
 
+/// Keys that take a list, which their default of null does not show.
+const OPTIONAL_LISTS: [&str; 1] = ["auth.loopback_users"];
+
 /// A validated layer.
 #[derive(Debug)]
 pub(crate) struct Layer {
@@ -127,6 +130,9 @@ pub(crate) fn from_text(
 ) -> Layer {
     let path = KeyPath::dotted(key);
     let value = match keys.look_up(&path) {
+        KeyLookup::Key(_) if OPTIONAL_LISTS.contains(&key) => {
+            parse_like_default(&Value::Sequence(Vec::new()), text)
+        }
         KeyLookup::Key(default) => parse_like_default(default, text),
         KeyLookup::Section => Value::String(text.to_owned()),
         KeyLookup::Unknown => {

@@ -70,7 +70,7 @@ pub(crate) fn read(
     tls::translate(&mut translation);
     peers::translate(&mut translation);
     node_tags::translate(&mut translation);
-    access::translate(&mut translation, &mut report);
+    access::translate(&mut translation);
     oauth2::translate(&mut translation);
     auth_backends::translate(&mut translation);
     oauth2::translate_switches(&mut translation);

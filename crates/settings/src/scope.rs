@@ -31,6 +31,9 @@ impl Scope {
 
 /// Returns the value of each shared key on one line. Secrets are hidden.
 pub fn shared_values(settings: &Settings) -> BTreeMap<String, String> {
+    // Nodes agree if the same users are local, whether or not they are listed.
+    let mut settings = settings.clone();
+    settings.auth.loopback_users = Some(settings.auth.local_users());
     let Ok(tree) = serde_yaml::to_value(settings) else {
         return BTreeMap::new();
     };
@@ -161,6 +164,7 @@ const LOCAL: &[&str] = &[
     "management_tls.minimum_version",
     "management_tls.cipher_suites",
     "auth.mechanisms",
+    "auth.guest_from_private_networks",
     "auth.anonymous_user",
     "auth.anonymous_password",
     "auth.failure_delay",
@@ -296,6 +300,7 @@ mod tests {
         let values = shared_values(&settings);
         assert_eq!(values.len(), SHARED.len());
         assert_eq!(values["quorum.groups"], "16");
+        assert_eq!(values["auth.loopback_users"], "[guest]");
         assert_eq!(values["cluster.secret"], broker_core::secrets::HIDDEN);
     }
 }

@@ -278,8 +278,11 @@ pub struct Auth {
     pub backends: Vec<String>,
     /// SASL mechanisms that clients are offered, by name.
     pub mechanisms: Vec<String>,
-    /// Users that may log in from this machine only.
-    pub loopback_users: Vec<String>,
+    /// Users that may log in from this machine only, if the operator has listed them. See
+    /// [`Auth::local_users`].
+    pub loopback_users: Option<Vec<String>>,
+    /// Whether the password `guest` also logs in from private networks.
+    pub guest_from_private_networks: bool,
     /// The user that the ANONYMOUS mechanism logs in as. `None` disables the mechanism.
     pub anonymous_user: Option<String>,
     /// Password that the mechanism ANONYMOUS logs in with.
@@ -578,6 +581,17 @@ impl Default for Definitions {
     }
 }
 
+impl Auth {
+    /// Returns the users that may log in from this machine only, whatever their password.
+    pub fn local_users(&self) -> Vec<String> {
+        match &self.loopback_users {
+            Some(listed) => listed.clone(),
+            None if self.guest_from_private_networks => Vec::new(),
+            None => vec!["guest".to_owned()],
+        }
+    }
+}
+
 impl Default for Auth {
     fn default() -> Self {
         Self {
@@ -585,7 +599,8 @@ impl Default for Auth {
             mechanisms: ["ANONYMOUS", "AMQPLAIN", "PLAIN"]
                 .map(str::to_owned)
                 .to_vec(),
-            loopback_users: vec!["guest".to_owned()],
+            loopback_users: None,
+            guest_from_private_networks: false,
             anonymous_user: Some("guest".to_owned()),
             anonymous_password: Secret::new("guest"),
             failure_delay: TimeSpan::seconds(3),

@@ -23,7 +23,8 @@ pub(super) async fn login(
     traits: &ClientCapabilities,
 ) -> Result<AuthenticatedUser, HandshakeError> {
     let mut client = context.login_client(endpoint);
-    if traits.is_never_local && client.address.to_canonical().is_loopback() {
+    client.is_never_local = traits.is_never_local;
+    if client.is_never_local && client.address.to_canonical().is_loopback() {
         // Neither `auth.loopback_users` nor a back end may trust its address.
         client.address = Ipv4Addr::UNSPECIFIED.into();
     }

@@ -1,5 +1,6 @@
 //! The methods of [`Authenticator`] that use its chain of back ends.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use settings::AuthCache;
@@ -63,7 +64,13 @@ impl Authenticator {
             secret: claim.password,
             address: client.address,
         };
-        self.log_in(&login).await
+        let user = self.log_in(&login).await?;
+        if client.is_never_local {
+            // A link has the private address of a node, wherever its author is.
+            let nowhere = Ipv4Addr::UNSPECIFIED.into();
+            self.check_address(&user.name, login.secret.as_deref(), nowhere)?;
+        }
+        Ok(user)
     }
 
     /// Logs a client in with a password or a token, such as those of an HTTP request.
@@ -107,7 +114,7 @@ impl Authenticator {
         let (user, attempts) = self.chain.log_in(login, cache).await;
         let result = match user {
             Some(user) => self
-                .check_loopback(&user.name, login.address)
+                .check_address(&user.name, login.secret.as_deref(), login.address)
                 .map(|()| user),
             None => Err(AuthRefusal::NotAccepted {
                 user: login.user.clone(),

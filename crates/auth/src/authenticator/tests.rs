@@ -39,6 +39,7 @@ fn users() -> Arc<Users> {
     };
     Arc::new(Users(HashMap::from([
         ("guest", record(sha256, "guest")),
+        ("admin", record(sha256, "guest")),
         ("alice", record(sha256, "wonderland")),
         ("bob", record(HashingAlgorithm::Sha512, "builder")),
         ("old", record(HashingAlgorithm::Md5, "age")),
@@ -150,7 +151,8 @@ fn loopback_users_log_in_from_loopback_only() {
     assert!(refusal.is_access_refused());
     assert_eq!(
         refusal.to_string(),
-        "user \"guest\" can only connect via localhost (a loopback address), but connected from 192.0.2.7"
+        "user \"guest\" can only connect via localhost (a loopback address), but connected from 192.0.2.7; \
+         log in as another user, or set auth.loopback_users to a list without this one"
     );
 }
 
@@ -169,6 +171,7 @@ fn a_wrong_remote_password_does_not_reveal_the_loopback_rule() {
 fn empty_loopback_users_allows_remote_logins() {
     let policy = AuthPolicy {
         loopback_users: vec![],
+        guest_password_from: GuestPasswordFrom::Anywhere,
         ..AuthPolicy::default()
     };
     let outcome = authenticator(policy).authenticate("PLAIN", b"\0guest\0guest", REMOTE);
@@ -293,6 +296,7 @@ fn certified(name: &str, address: IpAddr) -> LoginClient {
         address,
         certificate_name: Some(name.to_owned()),
         legacy_certificate_name: None,
+        is_never_local: false,
     }
 }
 
@@ -357,6 +361,7 @@ fn set_policy_applies_to_every_clone() {
     let other = one.clone();
     one.set_policy(AuthPolicy {
         loopback_users: Vec::new(),
+        guest_password_from: GuestPasswordFrom::Anywhere,
         mechanisms: vec![Mechanism::Plain],
         ..AuthPolicy::default()
     });
@@ -366,4 +371,32 @@ fn set_policy_applies_to_every_clone() {
         matches!(outcome, AuthOutcome::Authenticated { .. }),
         "{outcome:?}"
     );
+}
+
+#[tokio::test]
+async fn the_password_guest_is_restricted_under_any_name_and_mechanism() {
+    let image = authenticator(AuthPolicy {
+        mechanisms: vec![Mechanism::Anonymous, Mechanism::External, Mechanism::Plain],
+        loopback_users: Vec::new(),
+        guest_password_from: GuestPasswordFrom::PrivateNetworks,
+        anonymous: Some(("admin".to_owned(), "guest".to_owned())),
+    });
+    let private = certified("admin", Ipv4Addr::new(172, 17, 0, 1).into());
+    let link = LoginClient {
+        is_never_local: true,
+        ..private.clone()
+    };
+    let public = certified("admin", REMOTE);
+    for mechanism in ["PLAIN", "ANONYMOUS", "EXTERNAL"] {
+        let response = b"\0admin\0guest";
+        let accepted = image.log_in_with_sasl(mechanism, response, &private).await;
+        assert!(accepted.is_ok(), "{mechanism}");
+        for client in [&link, &public] {
+            let outcome = image.log_in_with_sasl(mechanism, response, client).await;
+            assert_matches!(outcome.err(), Some(AuthRefusal::GuestPassword { .. }));
+        }
+    }
+    let response = b"\0alice\0wonderland";
+    let other = image.log_in_with_sasl("PLAIN", response, &link).await;
+    assert!(other.is_ok());
 }

@@ -6,6 +6,7 @@ use settings::Settings;
 const LIVE_PREFIXES: &[&str] = &[
     "auth.mechanisms",
     "auth.loopback_users",
+    "auth.guest_from_private_networks",
     "auth.anonymous_",
     "auth.failure_delay",
     "compatibility.rabbitmq",
@@ -100,6 +101,7 @@ pub(super) fn merge_live(old: &Settings, new: &Settings) -> Settings {
     live.auth = settings::Auth {
         mechanisms: new.auth.mechanisms.clone(),
         loopback_users: new.auth.loopback_users.clone(),
+        guest_from_private_networks: new.auth.guest_from_private_networks,
         anonymous_user: new.auth.anonymous_user.clone(),
         anonymous_password: new.auth.anonymous_password.clone(),
         failure_delay: new.auth.failure_delay,

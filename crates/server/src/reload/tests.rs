@@ -28,6 +28,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("management.metrics_per_object", "true"),
     ("auth.mechanisms", "[PLAIN]"),
     ("auth.loopback_users", "[]"),
+    ("auth.guest_from_private_networks", "true"),
     ("auth.anonymous_user", "other"),
     ("auth.anonymous_password", "other"),
     ("auth.failure_delay", "1s"),

@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 
 use serde_yaml::{Mapping, Value};
 
-use super::last_value;
-use super::report::{ConfOutcome, ConfReport};
+use super::report::ConfOutcome;
 use super::translation::Translation;
-use crate::layer::LayerSource;
 use crate::scalar::CountLimit;
 use crate::validate::MECHANISMS;
 
-pub(super) fn translate(conf: &mut Translation<'_>, report: &mut ConfReport) {
+pub(super) fn translate(conf: &mut Translation<'_>) {
     mechanisms(conf);
-    loopback_users(conf, report);
+    loopback_users(conf);
     user_tags(conf);
     cors_origins(conf);
     vhost_limits(conf);
@@ -41,8 +39,7 @@ fn mechanisms(conf: &mut Translation<'_>) {
     }
 }
 
-fn loopback_users(conf: &mut Translation<'_>, report: &mut ConfReport) {
-    const KEY: &str = "auth.loopback_users";
+fn loopback_users(conf: &mut Translation<'_>) {
     let listed = conf.find_all("loopback_users.*");
     let mut users = Vec::new();
     for index in &listed {
@@ -57,19 +54,7 @@ fn loopback_users(conf: &mut Translation<'_>, report: &mut ConfReport) {
     let Some(index) = listed.first().copied().or(none) else {
         return;
     };
-    // The container image's broker.yaml empties the list, which the operator may not know.
-    if let Some((Value::Sequence(kept), LayerSource::File { path, .. })) =
-        last_value(conf.later, KEY)
-        && users.iter().any(|user| !kept.contains(&Value::from(*user)))
-    {
-        let text = format!(
-            "loopback_users is overridden by {KEY} in {}, which leaves the broker less protected; \
-             list the same users there, or in SLUICEMQ__AUTH__LOOPBACK_USERS",
-            path.display()
-        );
-        report.error(&conf.entries[index].origin, &text, &[]);
-    }
-    conf.set(index, KEY, users.into());
+    conf.set(index, "auth.loopback_users", users.into());
 }
 
 fn user_tags(conf: &mut Translation<'_>) {

@@ -205,7 +205,7 @@ fn keys_with_several_entries_become_lists() {
         "127.0.0.1:5673"
     );
     assert_eq!(settings.auth.mechanisms, ["EXTERNAL", "PLAIN"]);
-    assert_eq!(settings.auth.loopback_users, ["first.last"]);
+    assert_eq!(settings.auth.local_users(), ["first.last"]);
     assert_eq!(settings.auth.anonymous_user, None);
     assert_eq!(settings.management.cors_allow_origins, ["*"]);
     assert_eq!(settings.management.cors_max_age.as_ms(), Some(60_000));
@@ -413,10 +413,21 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
     ] {
         assert_eq!(conf(text).severities(), [is_error], "{text}");
     }
-    let mut overridden =
-        conf("loopback_users.guest = true").file("broker.yaml", "auth: {loopback_users: []}");
-    overridden.sources.file = Some(overridden.path("broker.yaml"));
-    assert_eq!(overridden.severities(), [true]);
+}
+
+#[test]
+fn listed_loopback_users_win_over_the_images_file() {
+    for (text, local) in [
+        ("", vec![]),
+        ("loopback_users.guest = true", vec!["guest"]),
+        ("loopback_users.guest = false", vec![]),
+    ] {
+        let image = include_str!("../../../../docker/broker.yaml");
+        let mut setup = conf(text).file("broker.yaml", image);
+        setup.sources.file = Some(setup.path("broker.yaml"));
+        assert_eq!(setup.loaded().settings.auth.local_users(), local, "{text}");
+        assert!(setup.severities().is_empty(), "{text}");
+    }
 }
 
 #[test]

@@ -38,7 +38,7 @@ const PRECEDENCE: [(&str, &str); 6] = [
 pub(super) struct Translation<'a> {
     pub(super) entries: &'a [ConfEntry],
     /// The layers that override `rabbitmq.conf`.
-    pub(super) later: &'a [Layer],
+    later: &'a [Layer],
     pub(super) outcomes: Vec<ConfOutcome>,
     /// Whether relative paths will be resolved against the directory of a `broker.yaml`.
     has_config_file: bool,

@@ -8,6 +8,20 @@ use ipnet::IpNet;
 
 use super::{ScalarError, serde_as_text};
 
+/// The networks that the internet does not route: those of RFC 1918, the shared address space of
+/// RFC 6598, IPv6's unique local addresses, and the link-local ones of both versions.
+const PRIVATE: [&str; 7] = [
+    "10.0.0.0/8",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "100.64.0.0/10",
+    "169.254.0.0/16",
+    "fc00::/7",
+    "fe80::/10",
+];
+
+const LOOPBACK: [&str; 2] = ["127.0.0.0/8", "::1"];
+
 /// One IP address, or a network in CIDR notation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AddressRange(IpNet);
@@ -19,6 +33,18 @@ impl AddressRange {
     /// Returns the range as a network.
     pub fn network(self) -> IpNet {
         self.0
+    }
+
+    /// Returns the loopback and the private networks.
+    pub fn local_and_private() -> Vec<Self> {
+        let texts = LOOPBACK.iter().chain(&PRIVATE);
+        let ranges = texts.map(|text| text.parse().expect("the constants are valid ranges"));
+        ranges.collect()
+    }
+
+    /// Returns whether the address is in the range. An IPv4-mapped IPv6 address counts as IPv4.
+    pub fn contains(self, address: IpAddr) -> bool {
+        self.0.contains(&address.to_canonical())
     }
 }
 

@@ -51,23 +51,23 @@ fn a_list_is_replaced_and_not_joined() {
         .with("broker.yaml", "auth: {loopback_users: [a, b]}")
         .with("conf.d/1.yaml", "auth: {loopback_users: [c]}");
     let mut sources = dir.sources();
-    assert_eq!(load(&sources).unwrap().settings.auth.loopback_users, ["c"]);
+    assert_eq!(load(&sources).unwrap().settings.auth.local_users(), ["c"]);
 
     sources.assignments.push(set("auth.loopback_users=[]"));
     assert_eq!(
-        load(&sources).unwrap().settings.auth.loopback_users,
+        load(&sources).unwrap().settings.auth.local_users(),
         Vec::<String>::new()
     );
 
     sources.assignments.push(set("auth.loopback_users=x, y"));
     assert_eq!(
-        load(&sources).unwrap().settings.auth.loopback_users,
+        load(&sources).unwrap().settings.auth.local_users(),
         ["x", "y"]
     );
 
     sources.assignments.push(set("auth.loopback_users="));
     assert_eq!(
-        load(&sources).unwrap().settings.auth.loopback_users,
+        load(&sources).unwrap().settings.auth.local_users(),
         Vec::<String>::new()
     );
 }

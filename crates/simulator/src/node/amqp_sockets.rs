@@ -6,7 +6,8 @@ use std::sync::Arc;
 use amqp_client::{ByteStream, Dialer, Dialing, Endpoint};
 use amqp_server::AmqpServerOptions;
 use auth::{
-    AuthPolicy, Authenticator, HashedPassword, HashingAlgorithm, UserDirectory, UserRecord,
+    AuthPolicy, Authenticator, GuestPasswordFrom, HashedPassword, HashingAlgorithm, UserDirectory,
+    UserRecord,
 };
 use broker::Broker;
 use cluster::Network;
@@ -57,6 +58,7 @@ pub(super) async fn accept(broker: &Broker, network: &dyn Network, plan: &Plan) 
     }
     let policy = AuthPolicy {
         loopback_users: Vec::new(),
+        guest_password_from: GuestPasswordFrom::Anywhere,
         ..AuthPolicy::default()
     };
     let authenticator = Authenticator::new(policy, Arc::new(LinkUsers));
