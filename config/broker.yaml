@@ -87,6 +87,9 @@ management:
   # Whether the metrics listener requires a user name and password. Health probes stay open.
   # Scope: local.
   metrics_need_login: false
+  # The addresses and networks to which metrics show the names of virtual hosts, queues, exchanges,
+  # links and clients without a login. Others get only the node's totals. Scope: local.
+  metrics_trusted_networks: [127.0.0.0/8, "::1", 10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, 100.64.0.0/10, 169.254.0.0/16, "fc00::/7", "fe80::/10"]
   # Origins whose pages may call the HTTP API from a browser (CORS), or '*' for all. Scope: local.
   #   cors_allow_origins: ['https://dashboard.example.com']
   cors_allow_origins: []

@@ -1,10 +1,11 @@
-//! What a client may do from a public address, which a PROXY header presents.
+//! What a client may do and see from an address that the broker does not trust.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use integration_tests::connection::TIMEOUT;
 use integration_tests::{BrokerProcess, Connection, Login, expect_soon, own_broker};
+use serde_json::json;
 
 const PROXIED: [&str; 2] = [
     "proxy_protocol.listeners=amqp,management",
@@ -124,5 +125,51 @@ fn a_refusal_of_the_default_password_is_logged_with_the_way_out() {
         expect_soon("the way out is logged", &true, || {
             broker.stderr_tail().contains("sluicectl change_password")
         });
+    });
+}
+
+#[test]
+fn metrics_show_names_only_to_trusted_addresses_and_to_users() {
+    const TENANT: &str = "tenant-name";
+    let detailed = "/metrics/detailed?family=queue_coarse_metrics&family=vhost_status";
+    let elsewhere = "management.metrics_trusted_networks=192.0.2.0/24";
+    let login = "management.metrics_need_login=true";
+    own_broker(|| {
+        for (settings, has_names) in [
+            (vec![], true),
+            (vec![elsewhere], false),
+            (vec![elsewhere, "management.metrics_per_object=true"], false),
+            (vec![elsewhere, login], true),
+        ] {
+            let broker = BrokerProcess::start_with(&settings);
+            let http = broker.http();
+            for path in [
+                format!("/api/vhosts/{TENANT}"),
+                format!("/api/queues/%2F/{TENANT}"),
+            ] {
+                let body = json!({"durable": true});
+                assert_eq!(http.send("PUT", &path, Some(&body)).status, 201, "{path}");
+            }
+            let metrics = broker.metrics().expect("The metrics listener is on.");
+            let authorization = format!("Authorization: Basic {}\r\n", GUEST.2);
+            let scrape = |path: &str| get(metrics, "", path, &authorization);
+            for path in ["/metrics/per-object", detailed] {
+                let text = scrape(path);
+                assert!(text.contains("rabbitmq_identity_info"), "{text}");
+                assert_eq!(text.contains(TENANT), has_names, "{settings:?} {path}");
+            }
+            assert!(scrape("/healthz/ready").starts_with("HTTP/1.1 200"));
+            if has_names {
+                continue;
+            }
+            let totals = scrape("/metrics");
+            assert!(totals.contains("\nrabbitmq_queue_messages 0\n"), "{totals}");
+            assert!(!totals.contains(TENANT) && !totals.contains("vhost="));
+            let [right, wrong] = [TENANT, "other"].map(|guess| {
+                let text = scrape(&format!("{detailed}&vhost={guess}&queue={guess}"));
+                text.split_once("\r\n\r\n").expect("A body.").1.to_owned()
+            });
+            assert_eq!(right, wrong);
+        }
     });
 }

@@ -3,7 +3,8 @@
 pub(crate) mod reload;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +57,8 @@ pub struct ManagementOptions {
     pub single_sign_on: SingleSignOn,
     /// Whether metrics need a user with the tag `monitoring`. Health probes never need one.
     pub metrics_need_login: bool,
+    /// The addresses to which metrics show tenants' names without a login.
+    pub metrics_trusted_addresses: Vec<RangeInclusive<IpAddr>>,
     /// Problems with the configuration, for `sluicectl doctor`.
     pub configuration_findings: Vec<ConfigurationFinding>,
     /// The keys of the values that the Helm chart was given and does not know.
@@ -101,6 +104,7 @@ const CONNECTIONS_MAX: usize = 1_024;
 impl ManagementOptions {
     /// Returns the default options for a node with this name.
     pub fn new(node: impl Into<String>) -> Self {
+        let localhost = IpAddr::from(Ipv4Addr::LOCALHOST);
         Self {
             node: node.into(),
             product_name: "SluiceMQ".into(),
@@ -122,6 +126,7 @@ impl ManagementOptions {
             cors: CorsOptions::default(),
             single_sign_on: SingleSignOn::default(),
             metrics_need_login: false,
+            metrics_trusted_addresses: vec![localhost..=localhost],
             configuration_findings: Vec::new(),
             unknown_chart_values: Vec::new(),
         }

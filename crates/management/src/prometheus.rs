@@ -3,6 +3,7 @@
 //! Each scrape reads the broker's current state. Metric families and labels are RabbitMQ's, so that
 //! its dashboards work unchanged. Metrics that only this broker has begin with `sluicemq_`.
 
+mod audience;
 mod channels;
 mod consumers;
 mod exchanges;
@@ -40,6 +41,7 @@ use crate::http::list::ListQuery;
 use crate::http::methods::{Methods, get};
 use crate::http::name_filter::NameFilter;
 use crate::state::Api;
+use audience::Audience;
 use exposition::Exposition;
 use scope::{Grouping, Scope};
 
@@ -82,11 +84,12 @@ fn scrape_route(methods: Methods) -> MethodRouter<Api> {
 /// Builds a scrape response on the blocking pool, because collecting takes one lock per queue.
 async fn render_metrics(
     api: Api,
+    audience: Audience,
     endpoint: &'static str,
     write: impl FnOnce(&Api, &mut Exposition) + Send + 'static,
 ) -> Result<Response> {
     let text = run_blocking(move || {
-        let mut exposition = Exposition::default();
+        let mut exposition = Exposition::new(audience);
         write(&api, &mut exposition);
         identity::write(&api, endpoint, &mut exposition);
         Ok(exposition.text())
@@ -97,20 +100,29 @@ async fn render_metrics(
 }
 
 // rabbitmq: prometheus.return_per_object_metrics
-async fn default_metrics(state: State<Api>) -> Result<Response> {
+async fn default_metrics(audience: Audience, state: State<Api>) -> Result<Response> {
     if state.options().metrics_per_object {
-        per_object(state).await
+        per_object(audience, state).await
     } else {
-        all_metrics(state.0, "aggregated", Grouping::Aggregated).await
+        all_metrics(state.0, audience, "aggregated", Grouping::Aggregated).await
     }
 }
 
-async fn per_object(State(api): State<Api>) -> Result<Response> {
-    all_metrics(api, "per-object", Grouping::PerObject).await
+async fn per_object(audience: Audience, State(api): State<Api>) -> Result<Response> {
+    let grouping = match audience {
+        Audience::Trusted => Grouping::PerObject,
+        Audience::Public => Grouping::Aggregated,
+    };
+    all_metrics(api, audience, "per-object", grouping).await
 }
 
-async fn all_metrics(api: Api, endpoint: &'static str, grouping: Grouping) -> Result<Response> {
-    render_metrics(api, endpoint, move |api, out| {
+async fn all_metrics(
+    api: Api,
+    audience: Audience,
+    endpoint: &'static str,
+    grouping: Grouping,
+) -> Result<Response> {
+    render_metrics(api, audience, endpoint, move |api, out| {
         let scope = Scope::everything(grouping);
         let scan = scope.scan(api.broker());
         totals::write(api, scan, out);
@@ -206,14 +218,21 @@ const DETAILED_FAMILIES: &[(&[&str], WriteFn)] = &[
     (&["exchange_names"], totals::write_exchange_names),
 ];
 
-async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> {
+async fn detailed(
+    audience: Audience,
+    query: ListQuery,
+    State(api): State<Api>,
+) -> Result<Response> {
     let requested: Vec<String> = query.all("family").map(str::to_owned).collect();
-    let vhosts: Vec<String> = query.all("vhost").map(str::to_owned).collect();
-    let queue = match query.get("queue") {
-        None => None,
-        Some(pattern) => Some(NameFilter::new(pattern)?),
+    let (vhosts, queue) = match audience {
+        Audience::Trusted => (
+            Vec::from_iter(query.all("vhost").map(str::to_owned)),
+            query.get("queue").map(NameFilter::new).transpose()?,
+        ),
+        // The effect of a filter, even on the response time, would show whether a name exists.
+        Audience::Public => (Vec::new(), None),
     };
-    render_metrics(api, "detailed", move |api, out| {
+    render_metrics(api, audience, "detailed", move |api, out| {
         let scope = Scope::new(Grouping::Detailed, vhosts, queue);
         for (families, write) in DETAILED_FAMILIES {
             if families
@@ -227,8 +246,8 @@ async fn detailed(query: ListQuery, State(api): State<Api>) -> Result<Response> 
     .await
 }
 
-async fn memory_breakdown(State(api): State<Api>) -> Result<Response> {
-    render_metrics(api, "memory-breakdown", |api, out| {
+async fn memory_breakdown(audience: Audience, State(api): State<Api>) -> Result<Response> {
+    render_metrics(api, audience, "memory-breakdown", |api, out| {
         node::write_memory(api, out)
     })
     .await

@@ -412,6 +412,8 @@ pub(crate) fn management_options(
 ) -> ManagementOptions {
     let auth = &settings.auth;
     let defaults = ManagementOptions::new(node_name(settings));
+    let trusted = settings.management.metrics_trusted_networks.iter();
+    let trusted = trusted.map(|range| range.network());
     ManagementOptions {
         product_name: settings.node.product.clone(),
         product_version: match settings.node.product.as_str() {
@@ -431,6 +433,9 @@ pub(crate) fn management_options(
         path_prefix: settings.management.path_prefix.clone(),
         metrics_per_object: settings.management.metrics_per_object,
         metrics_need_login: settings.management.metrics_need_login,
+        metrics_trusted_addresses: Vec::from_iter(
+            trusted.map(|net| net.network()..=net.broadcast()),
+        ),
         cors: CorsOptions {
             allow_origins: settings.management.cors_allow_origins.clone(),
             max_age_s: settings.management.cors_max_age.as_ms().map(|ms| ms / 1000),

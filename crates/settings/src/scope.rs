@@ -139,6 +139,7 @@ const LOCAL: &[&str] = &[
     "management.path_prefix",
     "management.metrics_per_object",
     "management.metrics_need_login",
+    "management.metrics_trusted_networks",
     "management.cors_allow_origins",
     "management.cors_max_age",
     "tls.certificate",

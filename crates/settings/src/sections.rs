@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::scalar::{
-    ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
+    AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
     Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
@@ -148,6 +148,8 @@ pub struct Management {
     pub metrics_per_object: bool,
     /// Whether the metrics listener asks for a user name and password.
     pub metrics_need_login: bool,
+    /// The networks to which metrics show tenants' names without a login.
+    pub metrics_trusted_networks: Vec<AddressRange>,
     /// Origins whose pages may call the HTTP API from a browser; `*` for all.
     pub cors_allow_origins: Vec<String>,
     /// How long browsers may cache the answer to a CORS preflight request.
@@ -532,6 +534,7 @@ impl Default for Management {
             path_prefix: String::new(),
             metrics_per_object: false,
             metrics_need_login: false,
+            metrics_trusted_networks: AddressRange::local_and_private(),
             cors_allow_origins: Vec::new(),
             cors_max_age: Timeout::After(TimeSpan::seconds(1800)),
         }

@@ -5,9 +5,14 @@
 use std::collections::HashMap;
 use std::fmt::{Display, Write};
 
+use super::audience::Audience;
 use super::table::Metric;
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Tells the operator of an untrusted scraper why series are missing.
+const PUBLIC_NOTICE: &str =
+    "# Names are left out, because management.metrics_trusted_networks lacks this address.\n";
 
 /// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +37,10 @@ impl MetricType {
 /// Label names and values, in output order.
 pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// A scrape response under construction.
-#[derive(Debug, Default)]
+/// A scrape response under construction. It leaves out the samples that its audience may not see.
+#[derive(Debug)]
 pub(super) struct Exposition {
+    audience: Audience,
     families: Vec<Family>,
     by_name: HashMap<String, usize>,
     /// Reused to join prefixes and names, so that a sample needs no allocation.
@@ -84,6 +90,15 @@ impl<V: MetricValue> MetricValue for Option<V> {
 }
 
 impl Exposition {
+    pub(super) fn new(audience: Audience) -> Self {
+        Self {
+            audience,
+            families: Vec::new(),
+            by_name: HashMap::new(),
+            name_buffer: String::new(),
+        }
+    }
+
     /// Adds a sample, unless the value is `None`. The first sample of a family creates the family.
     pub(super) fn add(
         &mut self,
@@ -93,7 +108,7 @@ impl Exposition {
         labels: Labels<'_>,
         value: impl MetricValue,
     ) {
-        if let Some(number) = value.sample() {
+        if let Some(number) = value.sample().filter(|_| self.audience.sees(labels)) {
             let family = self.family(kind, name, help);
             write_sample(&mut family.samples, name, labels, number);
         }
@@ -133,6 +148,9 @@ impl Exposition {
         above: u64,
         sum: SampleValue,
     ) {
+        if !self.audience.sees(labels) {
+            return;
+        }
         let samples = &mut self.family(MetricType::Histogram, name, help).samples;
         let bucket = format!("{name}_bucket");
         let bounded = classes
@@ -174,6 +192,9 @@ impl Exposition {
             .iter()
             .map(|family| family.head.len() + family.samples.len());
         let mut text = String::with_capacity(bytes.sum());
+        if self.audience == Audience::Public {
+            text.push_str(PUBLIC_NOTICE);
+        }
         for family in self.families {
             text.push_str(&family.head);
             text.push_str(&family.samples);
@@ -221,7 +242,7 @@ mod tests {
 
     #[test]
     fn samples_of_a_family_follow_one_type_and_help_line() {
-        let mut out = Exposition::default();
+        let mut out = Exposition::new(Audience::Trusted);
         out.add(MetricType::Gauge, "a", "First.", &[("q", "1")], 1_u64);
         out.add(MetricType::Counter, "b_total", "Second.", &[], 0.5);
         out.add(MetricType::Gauge, "a", "First.", &[("q", "2")], 2_u64);
@@ -231,8 +252,20 @@ mod tests {
     }
 
     #[test]
+    fn the_public_sees_no_sample_with_an_unlisted_label() {
+        let mut out = Exposition::new(Audience::Public);
+        let named = [("kind", "k"), ("new_label", "shop")];
+        out.add(MetricType::Gauge, "a", "First.", &named, 1_u64);
+        let sum = SampleValue::Integer(1);
+        out.add_histogram("b", "Second.", &named, &[(10, 1)], 0, sum);
+        out.add(MetricType::Gauge, "c", "Third.", &named[..1], 2_u64);
+        let rest = "# TYPE c gauge\n# HELP c Third.\nc{kind=\"k\"} 2\n";
+        assert_eq!(out.text(), format!("{PUBLIC_NOTICE}{rest}"));
+    }
+
+    #[test]
     fn label_values_are_escaped() {
-        let mut out = Exposition::default();
+        let mut out = Exposition::new(Audience::Trusted);
         out.add(
             MetricType::Gauge,
             "a",
@@ -245,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_histogram_is_cumulative() {
-        let mut out = Exposition::default();
+        let mut out = Exposition::new(Audience::Trusted);
         out.add_histogram(
             "size",
             "Sizes.",

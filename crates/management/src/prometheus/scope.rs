@@ -108,6 +108,7 @@ pub(super) trait Labelled {
 
 #[cfg(test)]
 mod tests {
+    use super::super::audience::Audience;
     use super::super::table::gauge;
     use super::*;
 
@@ -120,7 +121,7 @@ mod tests {
     }
 
     fn written(grouping: Grouping) -> Vec<String> {
-        let mut out = Exposition::default();
+        let mut out = Exposition::new(Audience::Trusted);
         let things = [Thing("a", 1), Thing("b", 2)];
         let scope = Scope::everything(grouping);
         let table = [gauge("size", |thing: &Thing| thing.1, "Sizes.")];

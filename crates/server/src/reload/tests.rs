@@ -117,6 +117,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("management_tls.minimum_version", "1.3"),
     ("management_tls.cipher_suites", "TLS_AES_256_GCM_SHA384"),
     ("management.metrics_need_login", "true"),
+    ("management.metrics_trusted_networks", "[]"),
     ("management.cors_allow_origins", "*"),
     ("management.cors_max_age", "1m"),
     ("auth.default_user_tags", "management"),

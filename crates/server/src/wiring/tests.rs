@@ -318,6 +318,7 @@ fn wired_options(settings: &Settings) -> String {
                 (options.path_prefix, options.metrics_per_object),
                 (
                     options.metrics_need_login,
+                    options.metrics_trusted_addresses,
                     options.cors.allow_origins,
                     options.cors.max_age_s,
                 ),

@@ -28,3 +28,17 @@ The ports of the main Service, as a YAML list. A port stays unless its switch is
 {{- define "sluicemq.serviceWith" -}}
 {{- include "sluicemq.fullname" (first .) }}{{ if not (include "sluicemq.publishes" .) }}-internal{{ end -}}
 {{- end -}}
+
+{{/*
+The networks to which metrics show names. Pods can have any address, so all are trusted while only the
+Kubernetes cluster reaches the port. Otherwise they are the broker's defaults, and the two reserved ranges that
+clusters also use for pods.
+*/}}
+{{- define "sluicemq.metricsTrustedNetworks" -}}
+{{- $isExternal := has (toString .Values.service.type) (list "LoadBalancer" "NodePort") -}}
+{{- if and $isExternal (include "sluicemq.publishes" (list . "metrics")) -}}
+127.0.0.0/8,::1,10.0.0.0/8,172.16.0.0/12,192.168.0.0/16,100.64.0.0/10,169.254.0.0/16,fc00::/7,fe80::/10,198.18.0.0/15,240.0.0.0/4
+{{- else -}}
+0.0.0.0/0,::/0
+{{- end -}}
+{{- end -}}

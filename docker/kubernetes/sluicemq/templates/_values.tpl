@@ -70,10 +70,19 @@ Not empty if the chart turns policies.start_with_last_good on. An image before 0
 so the tag must show a later release. A value in the configuration wins.
 */}}
 {{- define "sluicemq.startsWithLastGood" -}}
-{{- $tag := include "sluicemq.text" .Values.image.tag -}}
-{{- $policies := get (.Values.configuration | default dict) "policies" -}}
-{{- $isSet := and (kindIs "map" $policies) (hasKey $policies "start_with_last_good") -}}
-{{- if and (not $isSet) (regexMatch "^v?([1-9][0-9]*\\.[0-9]+|0\\.([5-9]|[1-9][0-9]+))\\.[0-9]" $tag) -}}
+{{- include "sluicemq.maySet" (list . "policies" "start_with_last_good" 5) -}}
+{{- end -}}
+
+{{/*
+Not empty if the configuration leaves a key to the chart, and the image's tag shows a release that knows the
+key; takes (list ROOT SECTION KEY MINOR), where 0.MINOR is the first such release.
+*/}}
+{{- define "sluicemq.maySet" -}}
+{{- $values := (first .).Values -}}
+{{- $section := get ($values.configuration | default dict) (index . 1) -}}
+{{- $isSet := and (kindIs "map" $section) (hasKey $section (index . 2)) -}}
+{{- $releases := printf "^v?([1-9][0-9]*\\.[0-9]+|0\\.([%d-9]|[1-9][0-9]+))\\.[0-9]" (index . 3) -}}
+{{- if and (not $isSet) (regexMatch $releases (include "sluicemq.text" $values.image.tag)) -}}
 true
 {{- end -}}
 {{- end -}}

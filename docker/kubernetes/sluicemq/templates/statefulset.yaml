@@ -152,6 +152,12 @@ spec:
             {{- if include "sluicemq.startsWithLastGood" . }}
             - {name: SLUICEMQ__POLICIES__START_WITH_LAST_GOOD, value: "true"}
             {{- end }}
+            {{- if include "sluicemq.maySet" (list . "management" "metrics_trusted_networks" 6) }}
+            - {name: SLUICEMQ__MANAGEMENT__METRICS_TRUSTED_NETWORKS, value: {{ include "sluicemq.metricsTrustedNetworks" . | quote }}}
+            {{- end }}
+            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.maySet" (list . "auth" "guest_from_private_networks" 6)) }}
+            - {name: SLUICEMQ__AUTH__GUEST_FROM_PRIVATE_NETWORKS, value: "true"}
+            {{- end }}
             {{- if $auth.tls.enabled }}
             - {name: SLUICEMQ__LISTENERS__AMQPS, value: "{{ $ports.amqpTls }}"}
             - {name: SLUICEMQ__LISTENERS__MANAGEMENT_TLS, value: "{{ $ports.managerTls }}"}
