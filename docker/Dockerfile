@@ -76,8 +76,9 @@ RUN sluicemq --version | grep sluicemq \
       ln -s sluicectl "/usr/bin/$name"; \
     done \
  && chmod 755 /usr/bin/rabbitmq-server /usr/bin/docker-entrypoint.sh \
- && mkdir -p /var/lib/sluicemq /var/lib/rabbitmq /bitnami/rabbitmq/mnesia /etc/rabbitmq /usr/local/bin \
+ && mkdir -p /var/lib/sluicemq /var/lib/rabbitmq /bitnami/rabbitmq/mnesia /etc/rabbitmq/conf.d /usr/local/bin \
  && chmod 1777 /var/lib/sluicemq /var/lib/rabbitmq /bitnami /bitnami/rabbitmq /bitnami/rabbitmq/mnesia \
+      /etc/rabbitmq /etc/rabbitmq/conf.d \
  && ln -s /usr/bin/docker-entrypoint.sh /usr/local/bin/ \
  && if [ -e /usr/lib/ca-certificates.crt ] && [ ! -e /etc/ssl/certs/ca-certificates.crt ]; then \
       mkdir -p /etc/ssl/certs && ln -s /usr/lib/ca-certificates.crt /etc/ssl/certs/; \

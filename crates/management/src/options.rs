@@ -59,8 +59,8 @@ pub struct ManagementOptions {
     pub metrics_need_login: bool,
     /// The addresses to which metrics show tenants' names without a login.
     pub metrics_trusted_addresses: Vec<RangeInclusive<IpAddr>>,
-    /// Problems with the configuration, for `sluicectl doctor`.
-    pub configuration_findings: Vec<ConfigurationFinding>,
+    /// Warnings about settings that the node does not apply, for `sluicectl doctor`.
+    pub configuration_findings: Vec<String>,
     /// The keys of the values that the Helm chart was given and does not know.
     pub unknown_chart_values: Vec<String>,
 }
@@ -83,15 +83,6 @@ pub struct SingleSignOn {
     pub hides_login_form: bool,
     /// Whether the HTTP API accepts only bearer tokens and the operator key.
     pub refuses_passwords: bool,
-}
-
-/// A setting that the node does not apply.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigurationFinding {
-    /// Whether the node is less protected than the configuration asks.
-    pub is_error: bool,
-    /// The setting, the consequence and the next step.
-    pub text: String,
 }
 
 /// The RabbitMQ release whose HTTP API this crate implements.

@@ -69,8 +69,7 @@ pub(crate) fn configuration(sources: &Sources) -> Result<(), Failure> {
         link_tls.verify()?;
     }
     crate::auth_backends::check(settings)?;
-    let errors = loaded.findings().into_iter().filter(|found| found.is_error);
-    let errors: Vec<String> = errors.map(|found| found.text).collect();
+    let errors = loaded.security_errors();
     if !errors.is_empty() {
         write_stdout(&output);
         return Err(Failure::UnsupportedSecurity(errors));

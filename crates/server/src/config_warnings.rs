@@ -39,19 +39,11 @@ pub(crate) fn log(loaded: &LoadedSettings) {
     let lines = &loaded.rabbitmq_conf;
     for finding in lines.iter().filter_map(ConfLine::finding) {
         let setting = finding.text;
-        if finding.is_error {
-            tracing::error!(setting, "ignoring unsupported rabbitmq.conf setting")
-        } else {
-            tracing::warn!(setting, "ignoring unsupported rabbitmq.conf setting")
-        }
+        tracing::warn!(setting, "ignoring unsupported rabbitmq.conf setting");
     }
     for finding in &loaded.other_findings {
         let detail = finding.text.as_str();
-        if finding.is_error {
-            tracing::error!(detail, "ignoring unsupported RabbitMQ configuration")
-        } else {
-            tracing::warn!(detail, "ignoring unsupported RabbitMQ configuration")
-        }
+        tracing::warn!(detail, "ignoring unsupported RabbitMQ configuration");
     }
     if !lines.is_empty() {
         let taken = lines

@@ -102,6 +102,10 @@ fn main() -> ExitCode {
 fn start(options: &Options) -> Result<(), Failure> {
     let sources = options.sources();
     let loaded = settings::load(&sources)?;
+    let errors = loaded.security_errors();
+    if !errors.is_empty() {
+        return Err(Failure::UnsupportedSecurity(errors));
+    }
     let first_user = wiring::first_user(&loaded.settings, |name| std::env::var(name).ok())?;
     let level = logging::start(&loaded.settings.log)?;
     let open_files_max = platform::raise_open_files_limit();

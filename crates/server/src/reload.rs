@@ -293,7 +293,8 @@ impl<'a> Reloader<'a> {
     fn read_configuration(&mut self) {
         self.is_configuration_waiting_for_tls = false;
         match settings::load(self.sources) {
-            Ok(loaded) => self.apply_configuration(loaded),
+            Ok(loaded) if loaded.security_errors().is_empty() => self.apply_configuration(loaded),
+            Ok(loaded) => self.report_configuration_errors(loaded.security_errors().into_iter()),
             Err(error) => {
                 self.report_configuration_errors(error.errors.iter().map(ToString::to_string))
             }

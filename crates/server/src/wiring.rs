@@ -17,9 +17,7 @@ use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, User
 use broker_core::metadata::{ClusterDefaults, NodeLocation};
 use broker_core::settings as core;
 use broker_core::{UserName, VhostName};
-use management::{
-    ConfigurationFinding, CorsOptions, ListenerInfo, ManagementOptions, ReloadHandle,
-};
+use management::{CorsOptions, ListenerInfo, ManagementOptions, ReloadHandle};
 use proxy_protocol::TrustedProxies;
 use settings::{
     DeadLetterStrategy, DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, Listen,
@@ -446,14 +444,14 @@ pub(crate) fn management_options(
 }
 
 /// Returns the configuration problems that `sluicectl doctor` shows.
-pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<ConfigurationFinding> {
+pub(crate) fn configuration_findings(loaded: &LoadedSettings) -> Vec<String> {
     let lines = loaded.rabbitmq_conf.iter();
     lines
         // These are a problem, which `doctor` shows too.
         .filter(|line| !line.name.starts_with(CHART_VALUE_PREFIX))
         .filter_map(settings::ConfLine::finding)
         .chain(loaded.other_findings.iter().cloned())
-        .map(|settings::Finding { is_error, text }| ConfigurationFinding { is_error, text })
+        .map(|finding| finding.text)
         .collect()
 }
 

@@ -51,7 +51,7 @@ pub use policy_files::{
     Export, LinkCheck, PolicyFiles, check_policies, export_policy_file, load_policies,
     load_policies_with, policy_paths, with_unit,
 };
-pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, key_set_by_rabbitmq_conf};
+pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, Protected, key_set_by_rabbitmq_conf};
 pub use scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, ListenerName,

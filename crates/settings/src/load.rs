@@ -101,6 +101,13 @@ impl LoadedSettings {
         let of_lines = self.rabbitmq_conf.iter().filter_map(ConfLine::finding);
         of_lines.chain(self.other_findings.clone()).collect()
     }
+
+    /// Returns the unsupported settings without which the broker would be less protected than its
+    /// configuration asks. It must not run with any.
+    pub fn security_errors(&self) -> Vec<String> {
+        let errors = self.findings().into_iter().filter(|found| found.is_error);
+        errors.map(|found| found.text).collect()
+    }
 }
 
 /// Reads all sources and merges them over the defaults.
@@ -166,6 +173,7 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
             })
             .collect(),
     )?;
+    rabbitmq.judge_protection(&settings, &layers);
     let changed = overlay::changed_keys(&keys, &layers, &settings);
     resolve_paths(&mut settings, sources.file.as_deref());
     read_cluster_secrets(&mut settings.cluster)?;

@@ -7,12 +7,15 @@
 mod access;
 mod auth_backends;
 mod environment;
+mod erlang_security;
+mod erlang_syntax;
 mod erlang_terms;
 mod files;
 mod listeners;
 mod node_tags;
 mod oauth2;
 mod peers;
+mod protection;
 mod report;
 mod rules;
 mod substitution;
@@ -29,13 +32,16 @@ use crate::blank_file::BlankFile;
 use crate::error::{ConfigOrigin, Diagnostic};
 use crate::key_path::KeyPath;
 use crate::keys::Keys;
-use crate::layer::{self, Layer, LayerSource};
+use crate::layer::{Layer, LayerSource};
 use crate::load::Sources;
+use crate::sections::Settings;
 use environment::Environment;
+use protection::{Effective, IgnoredSetting, LoginVariables};
 use report::ConfReport;
 use rules::Rule;
 use translation::Translation;
 
+pub use protection::Protected;
 pub use report::{ConfLine, ConfOutcome, Finding};
 
 /// The result of reading RabbitMQ's configuration.
@@ -48,6 +54,8 @@ pub(crate) struct RabbitMqConfig {
     pub(crate) unknown_variables: Vec<String>,
     /// For keys that an entry depends on: the error, in RabbitMQ's terms, if no source sets them.
     pub(crate) required: Vec<(&'static str, Diagnostic)>,
+    ignored: Vec<IgnoredSetting>,
+    login: LoginVariables,
 }
 
 /// Reads RabbitMQ's files and variables. `later` holds the layers that override them.
@@ -57,7 +65,8 @@ pub(crate) fn read(
     later: &[Layer],
     errors: &mut Vec<Diagnostic>,
 ) -> RabbitMqConfig {
-    let mut environment = Environment::new(&sources.variables);
+    let mut environment = Environment::new(&sources.variables, errors);
+    let login = environment.login_variables();
     let mut report = ConfReport::default();
     let given = sources.rabbitmq_conf.as_deref();
     let (files, mut entries) = files::read(given, &mut environment, &mut report, errors);
@@ -74,14 +83,9 @@ pub(crate) fn read(
     oauth2::translate(&mut translation);
     auth_backends::translate(&mut translation);
     oauth2::translate_switches(&mut translation);
-    let (mut layers, lines, required) = translation.finish(keys, &mut report, errors);
+    let (mut layers, lines, required) = translation.finish(keys, errors);
 
     let unknown_variables = environment.finish(keys, &mut layers, &mut report, errors);
-    for (origin, listener) in report.closed {
-        let name = listener.to_owned();
-        let source = LayerSource::RabbitMq { origin, name };
-        layers.push(layer::from_text(keys, source, listener, "off", errors));
-    }
     RabbitMqConfig {
         layers,
         files,
@@ -90,10 +94,35 @@ pub(crate) fn read(
         findings: report.findings,
         unknown_variables,
         required,
+        ignored: report.ignored,
+        login,
     }
 }
 
 impl RabbitMqConfig {
+    /// Makes errors of those unsupported security settings whose absence exposes something, given
+    /// the merged settings and all their layers. The others are warnings.
+    pub(crate) fn judge_protection(&mut self, settings: &Settings, layers: &[Layer]) {
+        let effective = Effective {
+            settings,
+            layers,
+            login: self.login,
+        };
+        for line in &mut self.lines {
+            if let ConfOutcome::Unprotected { why, protects } = line.outcome
+                && !effective.exposes(protects)
+            {
+                line.outcome = ConfOutcome::Unsupported(why);
+            }
+        }
+        for text in self.ignored.iter().filter_map(|one| one.error(&effective)) {
+            self.findings.push(Finding {
+                is_error: true,
+                text,
+            });
+        }
+    }
+
     /// Replaces the error about an unset key by one that names the entry which needs the key.
     pub(crate) fn reword_error(&self, error: Diagnostic) -> Diagnostic {
         let is_unset =

@@ -301,7 +301,7 @@ mod tests {
         let values = shared_values(&settings);
         assert_eq!(values.len(), SHARED.len());
         assert_eq!(values["quorum.groups"], "16");
-        assert_eq!(values["auth.loopback_users"], "[guest]");
+        assert_eq!(values["auth.loopback_users"], r#"["guest"]"#);
         assert_eq!(values["cluster.secret"], broker_core::secrets::HIDDEN);
     }
 }

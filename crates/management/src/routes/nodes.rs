@@ -98,10 +98,8 @@ pub(crate) fn local_node_json(api: &Api, query: &ListQuery) -> Value {
         rendered["data_dir_owned"] = json!(dir.uid() == rustix::process::geteuid().as_raw());
         rendered["data_dir_sticky"] = json!(dir.permissions().mode() & 0o1000 != 0);
     }
-    let findings = options.configuration_findings.iter().map(|finding| {
-        let severity = if finding.is_error { "error" } else { "warning" };
-        json!({"severity": severity, "text": finding.text})
-    });
+    let findings = options.configuration_findings.iter();
+    let findings = findings.map(|text| json!({"severity": "warning", "text": text}));
     rendered["configuration_findings"] = findings.collect();
     rendered
 }

@@ -1,7 +1,9 @@
 //! The program with the files of a RabbitMQ installation.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -202,17 +204,45 @@ fn every_listener_of_the_file_is_opened() {
 }
 
 #[test]
-fn an_unsupported_security_setting_fails_the_check_and_is_logged_as_an_error() {
+fn an_unsupported_security_setting_fails_the_check_and_the_start() {
     let dir = temp_dir();
     let lines = "auth_backends.1 = ldap";
-    let (code, text) = check(configured(dir.path(), lines));
+    let checked = check(configured(dir.path(), lines));
+    for (code, text) in [checked, refused(configured(dir.path(), lines))] {
+        assert_eq!(code, Some(78), "{text}");
+        assert!(text.contains("auth_backends.1 is NOT SUPPORTED"), "{text}");
+        assert!(!text.contains("is valid"), "{text}");
+    }
+    let harmless = "trust_store.directory = /trusted";
+    Program::start(configured(dir.path(), harmless)).ready();
+}
+
+#[test]
+fn a_first_user_that_cannot_be_read_stops_the_start() {
+    let dir = temp_dir();
+    let mut garbled = configured(dir.path(), "");
+    garbled.env("RABBITMQ_DEFAULT_PASS", OsStr::from_bytes(b"\xff"));
+    let (code, text) = refused(garbled);
     assert_eq!(code, Some(78), "{text}");
-    assert!(text.contains("auth_backends.1 is NOT SUPPORTED"), "{text}");
-    assert!(!text.contains("is valid"), "{text}");
-    let mut program = Program::start(configured(dir.path(), lines));
-    let line = program.line_with("auth_backends.1");
-    assert!(line.contains("ERROR"), "{line}");
-    program.ready();
+    assert!(text.contains("RABBITMQ_DEFAULT_PASS"), "{text}");
+
+    let terms = "[{rabbit, [\n{default_user, <<\"app\">>},\n{default_pass, <<\"hunter2\">>}]}].";
+    fs::write(dir.path().join("rabbitmq.config"), terms).expect("written");
+    let (code, text) = refused(configured(dir.path(), ""));
+    assert_eq!(code, Some(78), "{text}");
+    assert!(text.contains("rabbitmq.config:2:1: default_user"), "{text}");
+    assert!(!text.contains("hunter2"), "{text}");
+}
+
+#[test]
+fn an_applications_variables_create_no_user() {
+    let dir = temp_dir();
+    let mut shared = configured(dir.path(), "");
+    shared.env("RABBITMQ_USERNAME", "app");
+    shared.env("RABBITMQ_PASSWORD", "pw");
+    let mut program = Program::start(shared);
+    let api = program.listens("management");
+    assert_eq!(http(api, "GET", "/api/users/app", "").0, 404);
 }
 
 #[test]

@@ -2,12 +2,13 @@
 //! URLs.
 //!
 //! An entry of the chain whose back end cannot work with the given settings is left out and
-//! reported, so that the broker still starts.
+//! reported, so that the broker still starts with the other entries.
 
 use std::collections::BTreeMap;
 
 use serde_yaml::Value;
 
+use super::protection::Protected;
 use super::report::ConfOutcome;
 use super::translation::Translation;
 
@@ -83,7 +84,10 @@ fn chain(conf: &mut Translation<'_>) {
     for (index, why) in dropped {
         // Without any entry, the default chain admits internal users that the file does not.
         conf.outcomes[index] = if chain.is_empty() {
-            ConfOutcome::Unprotected { why, closes: &[] }
+            ConfOutcome::Unprotected {
+                why,
+                protects: Protected::Backends,
+            }
         } else {
             ConfOutcome::Unsupported(why)
         };

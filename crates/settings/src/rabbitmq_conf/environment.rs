@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::listeners::{AMQP, AMQPS, HTTP, HTTPS, address_text};
+use super::listeners::{AMQP, address_text};
+use super::protection::{Effective, IgnoredSetting, IsMet, LoginVariables};
 use super::report::ConfReport;
 use super::syntax::ConfEntry;
-use super::{erlang_terms, last_value};
+use super::{erlang_security, erlang_terms, last_value};
 use crate::error::{ConfigOrigin, Diagnostic, Problem};
 use crate::keys::Keys;
 use crate::layer::{self, Layer, LayerSource};
@@ -28,6 +29,38 @@ const DEFAULT_PASSWORD: &str = "auth.default_password";
 /// The name that Bitnami's image gives to the first user if only a password is set.
 const BITNAMI_USER: &str = "user";
 
+/// The variables of Bitnami's image for the first login. Clients often use the same names.
+const BITNAMI_LOGIN: [&str; 2] = ["RABBITMQ_USERNAME", "RABBITMQ_PASSWORD"];
+
+/// Variables that only Bitnami's image reads, and that clients have no use for.
+const BITNAMI_ONLY: [&str; 16] = [
+    "RABBITMQ_CLUSTER_NODE_NAME",
+    "RABBITMQ_CLUSTER_PARTITION_HANDLING",
+    "RABBITMQ_DISK_FREE_ABSOLUTE_LIMIT",
+    "RABBITMQ_DISK_FREE_RELATIVE_LIMIT",
+    "RABBITMQ_ENABLE_LDAP",
+    "RABBITMQ_ERL_COOKIE",
+    "RABBITMQ_FORCE_BOOT",
+    "RABBITMQ_LOAD_DEFINITIONS",
+    "RABBITMQ_MANAGEMENT_ALLOW_WEB_ACCESS",
+    "RABBITMQ_MANAGEMENT_BIND_IP",
+    "RABBITMQ_MANAGEMENT_PORT_NUMBER",
+    "RABBITMQ_NODE_NAME",
+    "RABBITMQ_NODE_PORT_NUMBER",
+    "RABBITMQ_NODE_TYPE",
+    "RABBITMQ_PLUGINS",
+    "RABBITMQ_SECURE_PASSWORD",
+];
+
+/// Returns whether a variable shows that the container was set up for Bitnami's image. The image's
+/// start script sets `BITNAMI_APP_NAME` if it finds one of Bitnami's directories.
+fn is_sign_of_bitnami(name: &str, value: &str) -> bool {
+    let is_its_path = value.starts_with("/bitnami/") || value.starts_with("/opt/bitnami/");
+    name.starts_with("BITNAMI_")
+        || BITNAMI_ONLY.contains(&name.trim_suffix("_FILE"))
+        || (name.starts_with("RABBITMQ_") && is_its_path)
+}
+
 /// Variables that hold Erlang's command line, where `-APPLICATION KEY VALUE` sets a key.
 const ERLANG_ARGUMENTS: [&str; 2] = [
     "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
@@ -35,32 +68,65 @@ const ERLANG_ARGUMENTS: [&str; 2] = [
 ];
 
 /// The `RABBITMQ_` variables that have not been used yet.
-pub(super) struct Environment<'a>(BTreeMap<&'a str, &'a str>);
+pub(super) struct Environment<'a> {
+    unused: BTreeMap<&'a str, &'a str>,
+    has_sign_of_bitnami: bool,
+}
 
 impl<'a> Environment<'a> {
-    pub(super) fn new(variables: &'a [(OsString, OsString)]) -> Self {
-        let variables = variables
-            .iter()
-            .filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)))
-            .filter(|(name, value)| name.starts_with("RABBITMQ_") && !value.is_empty())
-            .filter(|(name, value)| !is_service_link(name, value));
-        Self(variables.collect())
+    /// Reports a variable of the first login that is no text, because `guest` would take its place.
+    pub(super) fn new(variables: &'a [(OsString, OsString)], errors: &mut Vec<Diagnostic>) -> Self {
+        let mut unused = BTreeMap::new();
+        let mut has_sign_of_bitnami = false;
+        for (name, value) in variables {
+            let Some(name) = name.to_str() else { continue };
+            let Some(value) = value.to_str() else {
+                if FIRST_USER.contains(&name.trim_suffix("_FILE")) {
+                    let why = "the value is not valid UTF-8; set it to a text".to_owned();
+                    errors.push(Diagnostic {
+                        origin: ConfigOrigin::Variable(name.to_owned()),
+                        key: None,
+                        problem: Problem::Malformed { why },
+                    });
+                }
+                continue;
+            };
+            if value.is_empty() || is_service_link(name, value) {
+                continue;
+            }
+            has_sign_of_bitnami |= is_sign_of_bitnami(name, value);
+            if name.starts_with("RABBITMQ_") {
+                unused.insert(name, value);
+            }
+        }
+        Self {
+            unused,
+            has_sign_of_bitnami,
+        }
     }
 
     /// Returns a variable's value, and marks the variable as used.
     pub(super) fn take(&mut self, name: &str) -> Option<&'a str> {
-        self.0.remove(name)
+        self.unused.remove(name)
     }
 
     /// Returns whether a variable or its `_FILE` form is set.
     fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name) || self.0.contains_key(format!("{name}_FILE").as_str())
+        self.unused.contains_key(name) || self.unused.contains_key(format!("{name}_FILE").as_str())
     }
 
-    /// Returns whether Bitnami's variables give the first login. Clients often use the same names,
-    /// so they are ignored beside the password variable of RabbitMQ's own image.
+    pub(super) fn login_variables(&self) -> LoginVariables {
+        LoginVariables {
+            has_user: self.has("RABBITMQ_DEFAULT_USER"),
+            has_password: self.has("RABBITMQ_DEFAULT_PASS"),
+        }
+    }
+
+    /// Returns whether Bitnami's variables give the first login. RabbitMQ's image ignores them, so
+    /// they need another sign of Bitnami, and yield to the password variable of that image.
     fn has_bitnami_login(&self) -> bool {
-        (self.has("RABBITMQ_USERNAME") || self.has("RABBITMQ_PASSWORD"))
+        self.has_sign_of_bitnami
+            && BITNAMI_LOGIN.iter().any(|name| self.has(name))
             && !self.has("RABBITMQ_DEFAULT_PASS")
     }
 
@@ -68,7 +134,7 @@ impl<'a> Environment<'a> {
     pub(super) fn erlang_arguments(&mut self, report: &mut ConfReport) -> Vec<ConfEntry> {
         let mut entries = Vec::new();
         for variable in ERLANG_ARGUMENTS {
-            let Some(text) = self.0.get(variable).copied() else {
+            let Some(text) = self.unused.get(variable).copied() else {
                 continue;
             };
             let origin = ConfigOrigin::Variable(variable.to_owned());
@@ -86,14 +152,18 @@ impl<'a> Environment<'a> {
                 }
                 let (term, after) = first_term(rest);
                 rest = after;
-                self.0.remove(variable);
+                self.unused.remove(variable);
                 match conf_setting(application, word, &term) {
                     Some((name, value)) => {
                         entries.push(ConfEntry::new(name, value, origin.clone()))
                     }
                     None => {
                         let what = format!("-{application} {word}");
-                        erlang_terms::report_settings(&origin, &what, &what, report);
+                        erlang_terms::report_unread(&origin, &what, report);
+                        let value = term.replace([' ', '\'', '\\'], "");
+                        let protective =
+                            erlang_security::protective(&origin, application, word, &value);
+                        report.ignored.extend(protective);
                     }
                 }
             }
@@ -112,7 +182,7 @@ impl<'a> Environment<'a> {
     ) -> Vec<String> {
         let mut unknown = Vec::new();
         let is_bitnami = self.has_bitnami_login();
-        for (name, value) in self.0 {
+        for (name, value) in self.unused {
             let plain = name.trim_suffix("_FILE");
             let key = match plain {
                 "RABBITMQ_NODENAME" => "node.name",
@@ -123,7 +193,7 @@ impl<'a> Environment<'a> {
                 "RABBITMQ_VHOST" if is_bitnami => "auth.default_vhost",
                 _ if FIRST_USER.contains(&plain) => continue,
                 _ => {
-                    report_tls_variable(name, report);
+                    report.ignored.extend(protective_variable(name, value));
                     unknown.push(name.to_owned());
                     continue;
                 }
@@ -178,18 +248,42 @@ fn amqp_listener(layers: &[Layer], variable: &str, value: String) -> String {
     }
 }
 
-/// RabbitMQ's image configured TLS from these variables until version 3.8.
-fn report_tls_variable(name: &str, report: &mut ConfReport) {
-    let (key, closes): (&str, &[&'static str]) = match name {
-        "RABBITMQ_SSL_CERTFILE" => ("ssl_options", &[AMQPS]),
-        "RABBITMQ_MANAGEMENT_SSL_CERTFILE" => ("management.ssl", &[HTTP, HTTPS]),
-        _ => return,
+/// Returns an unsupported variable if it protects the broker: one for TLS, which RabbitMQ's image
+/// read until version 3.8, or one with which Bitnami's image replaces the default user.
+fn protective_variable(name: &str, value: &str) -> Option<IgnoredSetting> {
+    let ignored = |is_met: IsMet, replacement: &'static str| IgnoredSetting {
+        origin: ConfigOrigin::Variable(name.to_owned()),
+        name: "the variable".to_owned(),
+        value: value.to_owned(),
+        is_met,
+        replacement,
     };
-    let text = format!(
-        "the variable is not supported, which leaves the broker less protected; unset it and set \
-         {key}.certfile and its related keys in rabbitmq.conf"
-    );
-    report.error(&ConfigOrigin::Variable(name.to_owned()), &text, closes);
+    Some(match name {
+        "RABBITMQ_SSL_CERTFILE" => ignored(
+            has_amqps,
+            "set listeners.ssl.* and ssl_options.* in rabbitmq.conf",
+        ),
+        "RABBITMQ_MANAGEMENT_SSL_CERTFILE" => {
+            ignored(has_https, "set management.ssl.* in rabbitmq.conf")
+        }
+        "RABBITMQ_LOAD_DEFINITIONS" => {
+            ignored(has_definitions, "set load_definitions in rabbitmq.conf")
+        }
+        _ => return None,
+    })
+}
+
+fn has_amqps(_: &str, own: &Effective<'_>) -> bool {
+    own.settings.listeners.amqps != Listen::Off
+}
+
+fn has_https(_: &str, own: &Effective<'_>) -> bool {
+    own.settings.listeners.management_tls != Listen::Off
+}
+
+fn has_definitions(value: &str, own: &Effective<'_>) -> bool {
+    let is_on = matches!(value.to_ascii_lowercase().as_str(), "yes" | "true" | "1");
+    !is_on || own.settings.definitions.path.is_some()
 }
 
 /// Joins words until their brackets are balanced. Returns the term and the remaining words.

@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
-use super::listeners::{AMQP, AMQPS, HTTP, HTTPS, METRICS};
 use super::report::ConfReport;
 use super::syntax::ConfEntry;
-use crate::error::ConfigOrigin;
+use super::{erlang_security, erlang_syntax};
+use crate::error::{ConfigOrigin, Diagnostic, TextPosition};
 use crate::load::{file_origin, read_text};
 
 pub(super) const PREFETCH: &str = "default_consumer_prefetch";
@@ -40,24 +40,6 @@ const BUILT_IN: &[&str] = &[
     "rabbitmq_web_dispatch",
 ];
 
-/// Settings that protect a broker: the application, the key, and the listeners that it restricts.
-const PROTECTIVE: [(&str, &str, &[&str]); 14] = [
-    ("rabbit", "auth_backends", &[]),
-    ("rabbit", "auth_mechanisms", &[]),
-    ("rabbit", "default_pass", &[]),
-    ("rabbit", "default_permissions", &[]),
-    ("rabbit", "default_user_tags", &[]),
-    ("rabbit", "load_definitions", &[]),
-    ("rabbit", "ssl_options", &[AMQPS]),
-    ("rabbit", "tcp_listeners", &[AMQP]),
-    ("rabbitmq_management", "listener", &[HTTP]),
-    ("rabbitmq_management", "load_definitions", &[]),
-    ("rabbitmq_management", "ssl_config", &[HTTP, HTTPS]),
-    ("rabbitmq_management", "tcp_config", &[HTTP]),
-    ("rabbitmq_prometheus", "ssl_config", &[METRICS]),
-    ("rabbitmq_prometheus", "tcp_config", &[METRICS]),
-];
-
 /// Reports `files`, the files that RabbitMQ would read in `directories`, and the enabled plugins.
 /// Returns the settings that are applied.
 pub(super) fn report_files(
@@ -65,6 +47,7 @@ pub(super) fn report_files(
     directories: &[PathBuf],
     environment: &mut Environment<'_>,
     report: &mut ConfReport,
+    errors: &mut Vec<Diagnostic>,
 ) -> Vec<ConfEntry> {
     let mut existing = |variable: &str, names: &[&str]| -> BTreeSet<PathBuf> {
         let mut found: BTreeSet<PathBuf> = BTreeSet::new();
@@ -81,18 +64,34 @@ pub(super) fn report_files(
     configurations.extend(files);
     let mut applied = Vec::new();
     for file in &configurations {
-        let Some(text) = text_of(file, report) else {
+        // A file that cannot be read may name the first user.
+        let Some(text) = read_text(file, errors) else {
             continue;
         };
-        let origin = file_origin(file);
-        let Some((value, rest)) = split_prefetch(&text) else {
-            report_settings(&origin, &text, "the file", report);
-            continue;
-        };
-        if atoms(&rest).iter().any(|atom| *atom != "rabbit") {
-            report_settings(&origin, &rest, "the rest of the file", report);
+        let mut unread = 0;
+        let before = applied.len();
+        for setting in erlang_syntax::settings(&text) {
+            let (application, key, value) = (&setting.application, &setting.key, &setting.value);
+            let origin = ConfigOrigin::File {
+                path: file.clone(),
+                position: Some(TextPosition {
+                    line: setting.line,
+                    column: 1,
+                }),
+            };
+            if key == PREFETCH && value.starts_with('{') {
+                applied.push(ConfEntry::new(PREFETCH.to_owned(), value.clone(), origin));
+                continue;
+            }
+            unread += 1;
+            let protective = erlang_security::protective(&origin, application, key, value);
+            report.ignored.extend(protective);
         }
-        applied.push(ConfEntry::new(PREFETCH.to_owned(), value, origin));
+        if applied.len() > before && unread > 0 {
+            report_unread(&file_origin(file), "the rest of the file", report);
+        } else if applied.len() == before && !atoms(&text).is_empty() {
+            report_unread(&file_origin(file), "the file", report);
+        }
     }
     for file in &plugin_lists {
         if let Some(text) = text_of(file, report) {
@@ -106,23 +105,13 @@ pub(super) fn report_files(
     applied
 }
 
-/// Returns the value of [`PREFETCH`] in a file, and the file's other code.
-fn split_prefetch(text: &str) -> Option<(String, String)> {
-    let code = Vec::from_iter(code_lines(text)).join(" ");
-    let (before, after) = code.split_once(PREFETCH)?;
-    let after = after.trim_start().strip_prefix(',')?.trim_start();
-    let (value, after) = after.split_at(after.find('}')? + 1);
-    (before.trim_end().ends_with('{') && value.starts_with('{'))
-        .then(|| (value.to_owned(), format!("{before} {after}")))
-}
-
 /// Returns the lines without their comments.
 fn code_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines()
         .map(|line| line.split_once('%').map_or(line, |(code, _)| code))
 }
 
-/// These files are not applied, so one that cannot be read does not stop the start.
+/// A list of plugins is not applied, so one that cannot be read does not stop the start.
 fn text_of(file: &Path, report: &mut ConfReport) -> Option<String> {
     let text = read_text(file, &mut Vec::new());
     if text.is_none() {
@@ -139,33 +128,10 @@ fn atoms(text: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Reports that the settings in `text`, called `what`, are ignored.
-pub(super) fn report_settings(
-    origin: &ConfigOrigin,
-    text: &str,
-    what: &str,
-    report: &mut ConfReport,
-) {
-    let atoms = atoms(text);
-    if atoms.is_empty() {
-        return;
-    }
-    let (mut keys, mut closes) = (BTreeSet::new(), BTreeSet::new());
-    for (application, key, listeners) in PROTECTIVE {
-        if atoms.contains(application) && atoms.contains(key) {
-            keys.insert(key);
-            closes.extend(listeners.iter().copied());
-        }
-    }
-    let next = "move its settings to rabbitmq.conf or broker.yaml";
-    if keys.is_empty() {
-        return report.warn(origin, &format!("{what} is not read; {next}"));
-    }
-    let keys = Vec::from_iter(keys).join(", ");
-    let text = format!(
-        "{what} is not read, which leaves the broker less protected because it sets {keys}; {next}"
-    );
-    report.error(origin, &text, &Vec::from_iter(closes));
+/// Warns that the settings called `what` are ignored.
+pub(super) fn report_unread(origin: &ConfigOrigin, what: &str, report: &mut ConfReport) {
+    let text = format!("{what} is not read; move its settings to rabbitmq.conf or broker.yaml");
+    report.warn(origin, &text);
 }
 
 fn report_plugins(origin: &ConfigOrigin, text: &str, report: &mut ConfReport) {

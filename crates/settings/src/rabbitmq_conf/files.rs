@@ -65,7 +65,13 @@ pub(super) fn read(
     if let Err(error) = roots.iter().try_for_each(|file| reader.read(file, 0)) {
         reader.errors.push(*error);
     }
-    let applied = erlang_terms::report_files(erlang, &directories, environment, reader.report);
+    let applied = erlang_terms::report_files(
+        erlang,
+        &directories,
+        environment,
+        reader.report,
+        reader.errors,
+    );
     reader.entries.extend(applied);
     (reader.files, reader.entries)
 }

@@ -30,11 +30,7 @@ fn table(rules: &[(&str, Rule)]) -> String {
             Rule::Combined(key, note) => ("applied".to_owned(), format!("`{key}`: {note}")),
             Rule::Irrelevant(why) => ("irrelevant".to_owned(), why.to_owned()),
             Rule::Unsupported(harmless, why) => (class("unsupported", harmless), why.to_owned()),
-            Rule::Unprotected(harmless, closes, why) => {
-                let closed = closes.iter().map(|key| format!("; `{key}` stays closed"));
-                let closed: String = closed.collect();
-                (class("**error**", harmless), format!("{why}{closed}"))
-            }
+            Rule::Unprotected(harmless, _, why) => (class("**error**", harmless), why.to_owned()),
         };
         let names = quoted(names).join("<br>");
         text.push_str(&format!("| {names} | {class} | {result} |\n"));

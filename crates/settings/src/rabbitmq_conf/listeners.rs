@@ -9,9 +9,9 @@ use super::translation::Translation;
 use crate::scalar::Listen;
 
 pub(super) const AMQP: &str = "listeners.amqp";
-pub(super) const AMQPS: &str = "listeners.amqps";
+const AMQPS: &str = "listeners.amqps";
 pub(super) const HTTP: &str = "listeners.management";
-pub(super) const HTTPS: &str = "listeners.management_tls";
+const HTTPS: &str = "listeners.management_tls";
 pub(super) const METRICS: &str = "listeners.metrics";
 
 pub(super) fn translate(conf: &mut Translation<'_>) {

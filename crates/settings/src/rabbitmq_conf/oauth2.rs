@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_yaml::{Mapping, Value};
 
+use super::protection::Protected;
 use super::report::ConfOutcome;
 use super::syntax::key_matches;
 use super::translation::Translation;
@@ -189,8 +190,7 @@ fn client_secrets(conf: &mut Translation<'_>) {
     }
 }
 
-/// Applies the switches that depend on the chain of back ends. One that cannot work is reported,
-/// and passwords keep working.
+/// Applies the switches that depend on the chain of back ends. One that cannot work is reported.
 pub(super) fn translate_switches(conf: &mut Translation<'_>) {
     let chain = conf.effective("auth.backends").and_then(Value::as_sequence);
     let mut links = chain.into_iter().flatten().filter_map(Value::as_str);
@@ -206,7 +206,10 @@ pub(super) fn translate_switches(conf: &mut Translation<'_>) {
         let is_disabled = conf.is_true(index);
         if is_disabled && !has_backend {
             let why = "the HTTP API accepts passwords, because there is no back end oauth2";
-            conf.outcomes[index] = ConfOutcome::Unprotected { why, closes: &[] };
+            conf.outcomes[index] = ConfOutcome::Unprotected {
+                why,
+                protects: Protected::Broker,
+            };
         } else {
             conf.set(
                 index,

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::protection::{IgnoredSetting, Protected};
 use crate::blank_file::BlankFile;
 use crate::error::ConfigOrigin;
 
@@ -29,19 +30,19 @@ pub enum ConfOutcome {
     Unknown,
     /// It is not supported and is ignored, with this consequence.
     Unsupported(&'static str),
-    /// It is not supported, and the broker is less protected without it.
+    /// It is not supported, and the broker would be less protected without it, so it does not start.
     Unprotected {
         /// The consequence.
         why: &'static str,
-        /// The keys of the listeners that stay closed because of it.
-        closes: &'static [&'static str],
+        /// What the setting protects.
+        protects: Protected,
     },
 }
 
 /// Something in RabbitMQ's configuration that the broker does not follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether the broker is less protected than the configuration asks.
+    /// Whether the broker would be less protected than the configuration asks, and must not start.
     pub is_error: bool,
     /// The position, the cause and the consequence.
     pub text: String,
@@ -72,27 +73,21 @@ impl fmt::Display for ConfLine {
             ConfOutcome::Irrelevant(why) => write!(f, "is ignored: {why}"),
             ConfOutcome::Unknown => f.write_str("is NOT SUPPORTED and is ignored: unknown key"),
             ConfOutcome::Unsupported(why) => write!(f, "is NOT SUPPORTED and is ignored: {why}"),
-            ConfOutcome::Unprotected { why, closes } => write!(
+            ConfOutcome::Unprotected { why, .. } => write!(
                 f,
-                "is NOT SUPPORTED, which leaves the broker less protected: {why}; remove the \
-                 setting to accept this{}",
-                closure_text(closes)
+                "is NOT SUPPORTED, which would leave the broker less protected: {why}; remove the \
+                 setting to accept this"
             ),
         }
     }
 }
 
-fn closure_text(listeners: &[&str]) -> String {
-    let closed = |listener| format!("; {listener} stays closed unless another source sets it");
-    listeners.iter().map(closed).collect()
-}
-
-/// Findings that belong to no single setting, and the listeners that must stay closed.
+/// What was found outside the lines of `rabbitmq.conf`.
 #[derive(Default)]
 pub(super) struct ConfReport {
     pub(super) findings: Vec<Finding>,
     pub(super) blank_files: Vec<BlankFile>,
-    pub(super) closed: Vec<(ConfigOrigin, &'static str)>,
+    pub(super) ignored: Vec<IgnoredSetting>,
 }
 
 impl ConfReport {
@@ -101,21 +96,5 @@ impl ConfReport {
             is_error: false,
             text: format!("{origin}: {text}"),
         });
-    }
-
-    pub(super) fn error(&mut self, origin: &ConfigOrigin, text: &str, closes: &[&'static str]) {
-        self.findings.push(Finding {
-            is_error: true,
-            text: format!("{origin}: {text}{}", closure_text(closes)),
-        });
-        self.close(origin, closes);
-    }
-
-    pub(super) fn close(&mut self, origin: &ConfigOrigin, listeners: &[&'static str]) {
-        for listener in listeners {
-            if self.closed.iter().all(|(_, closed)| closed != listener) {
-                self.closed.push((origin.clone(), *listener));
-            }
-        }
     }
 }

@@ -11,6 +11,7 @@ mod tls_options;
 mod unprotected;
 mod unsupported;
 
+use super::protection::Protected;
 use super::syntax::key_matches;
 use super::tls::SCOPES;
 use super::values::Converted;
@@ -45,9 +46,9 @@ pub(super) enum Rule {
     Irrelevant(&'static str),
     /// It is ignored with a warning: the harmless values, and the consequence.
     Unsupported(&'static str, &'static str),
-    /// Ignoring it leaves the broker less protected: the harmless values, the listeners that stay
-    /// closed, and the consequence.
-    Unprotected(&'static str, &'static [&'static str], &'static str),
+    /// Ignoring it leaves the broker less protected: the harmless values, what it protects, and
+    /// the consequence.
+    Unprotected(&'static str, Protected, &'static str),
 }
 
 /// Returns the rule of a key; `None` if the key is unknown.
@@ -74,7 +75,7 @@ fn tls_rule(segments: &[String]) -> Option<Rule> {
                 Some(Rule::Path(key)) => Rule::Path(scope.key(key)),
                 Some(Rule::Combined(key, note)) => Rule::Combined(scope.key(key), note),
                 Some(rule) => rule,
-                None => Rule::Unprotected("", scope.listeners, "this TLS option is not enforced"),
+                None => Rule::Unprotected("", scope.protects, "this TLS option is not enforced"),
             });
         }
     }

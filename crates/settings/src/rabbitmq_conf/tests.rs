@@ -369,7 +369,7 @@ fn every_revocation_source_must_be_a_directory_with_a_path() {
 }
 
 #[test]
-fn a_listener_stays_closed_if_its_protection_is_not_supported() {
+fn an_unsupported_protection_is_an_error_only_if_its_listener_is_open() {
     for line in [
         "ssl_options.crl_check = true",
         "ssl_options.psk_identity = x",
@@ -378,15 +378,14 @@ fn a_listener_stays_closed_if_its_protection_is_not_supported() {
     ] {
         let setup = conf(&format!("{TLS}management.ssl.port = 15671\n{line}"));
         assert_eq!(setup.severities(), [true], "{line}");
-        let listeners = setup.loaded().settings.listeners;
-        assert_eq!(
-            [listeners.amqps, listeners.management_tls],
-            [Listen::Off; 2],
-            "{line}"
-        );
+        let setup = setup.set("listeners.amqps=off");
+        assert_eq!(setup.severities(), [true], "HTTPS shares {line}");
+        let setup = setup.set("listeners.management_tls=off");
+        assert_eq!(setup.severities(), [false], "{line}");
     }
     let metrics = conf("prometheus.ssl.port = 15691");
-    assert_eq!(metrics.changed(), "listeners.metrics = off");
+    assert_eq!(metrics.severities(), [true]);
+    assert_eq!(metrics.set("listeners.metrics=15692").severities(), [false]);
 
     let supplied = conf(&format!("{TLS}ssl_options.crl_check = true"));
     let supplied = supplied.set("tls.revocation_lists=/list.pem");
@@ -410,6 +409,10 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
             true,
         ),
         ("management.disable_basic_auth = true", true),
+        ("auth_oauth2.https.crl_check = true", false),
+        ("default_password = pw", true),
+        ("default_users.app.password = pw", true),
+        ("default_users.app.password = pw\ndefault_pass = own", false),
     ] {
         assert_eq!(conf(text).severities(), [is_error], "{text}");
     }
@@ -472,11 +475,43 @@ fn erlang_files_and_missing_plugins_are_reported() {
             .contains("advanced.config: the file is not read")
     );
     assert!(findings[1].text.contains("rabbitmq_stomp is not available"));
+}
 
-    let text = "[{rabbit, [{tcp_listeners, [{\"127.0.0.1\", 5672}]}]}].";
-    let restricted = conf("").file("rabbitmq.config", text);
-    assert_eq!(restricted.severities(), [true]);
-    assert_eq!(restricted.changed(), "listeners.amqp = off");
+#[test]
+fn an_erlang_setting_is_an_error_only_if_ignoring_it_opens_the_broker() {
+    for (application, setting, is_error) in [
+        ("rabbit", r#"default_user, <<"app">>"#, true),
+        ("rabbit", r#"default_pass, <<"hunter2">>"#, true),
+        ("rabbit", r#"default_pass, <<"guest">>"#, false),
+        ("rabbit", r#"loopback_users, [<<"monitor">>]"#, true),
+        ("rabbit", r#"loopback_users, [<<"guest">>]"#, false),
+        ("rabbit", "loopback_users, []", false),
+        ("rabbit", r#"tcp_listeners, [{"127.0.0.1", 5672}]"#, true),
+        ("rabbit", "tcp_listeners, []", true),
+        ("rabbit", "tcp_listeners, [5672]", false),
+        ("rabbit", "auth_backends, [{ldap, internal}]", true),
+        ("rabbit", "auth_backends, [ldap, internal]", false),
+        ("rabbit", "auth_mechanisms, ['EXTERNAL']", true),
+        ("rabbit", "auth_mechanisms, ['PLAIN']", false),
+        ("rabbit", "ssl_options, [{verify, verify_peer}]", false),
+        ("rabbitmq_management", "listener, [{ssl, true}]", true),
+        ("rabbitmq_management", "listener, [{port, 15672}]", false),
+        ("rabbitmq_management", r#"load_definitions, "/d""#, true),
+        ("rabbitmq_mqtt", r#"default_user, <<"app">>"#, false),
+    ] {
+        let text = format!("[{{{application}, [\n{{{setting}}}]}}].");
+        let loaded = conf("").file("rabbitmq.config", &text).loaded();
+        let errors = loaded.security_errors();
+        assert_eq!(errors.len(), usize::from(is_error), "{setting}");
+        for error in errors {
+            assert!(error.contains("rabbitmq.config:2:1: "), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
+    let text = r#"[{rabbit, [{default_pass, <<"pw">>}]}]."#;
+    let replaced = conf("").file("advanced.config", text);
+    let replaced = replaced.variable("RABBITMQ_DEFAULT_PASS", "own");
+    assert_eq!(replaced.severities(), [false]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use serde_yaml::Value;
 
-use super::listeners::{AMQPS, HTTPS};
+use super::protection::Protected;
 use super::report::ConfOutcome;
 use super::translation::Translation;
 
@@ -10,20 +10,20 @@ use super::translation::Translation;
 pub(super) struct TlsScope {
     /// What precedes the options in `rabbitmq.conf`.
     pub(super) prefixes: &'static [&'static str],
-    /// The listener that stays closed if an option cannot be enforced.
-    pub(super) listeners: &'static [&'static str],
+    /// What is exposed if an option cannot be enforced.
+    pub(super) protects: Protected,
     is_management: bool,
 }
 
 pub(super) const SCOPES: [TlsScope; 2] = [
     TlsScope {
         prefixes: &["ssl_options"],
-        listeners: &[AMQPS],
+        protects: Protected::Tls,
         is_management: false,
     },
     TlsScope {
         prefixes: &["management.listener.ssl_opts", "management.ssl"],
-        listeners: &[HTTPS],
+        protects: Protected::Https,
         is_management: true,
     },
 ];
@@ -55,8 +55,8 @@ impl TlsScope {
     }
 
     fn unprotected(&self, why: &'static str) -> ConfOutcome {
-        let closes = self.listeners;
-        ConfOutcome::Unprotected { why, closes }
+        let protects = self.protects;
+        ConfOutcome::Unprotected { why, protects }
     }
 }
 
@@ -66,17 +66,6 @@ pub(super) fn translate(conf: &mut Translation<'_>) {
         revocation(conf, scope, verifies);
         versions(conf, scope);
         ciphers(conf, scope);
-    }
-    // Without options of its own, the management listener uses those of the AMQP listener.
-    if MANAGEMENT_KEYS.iter().all(|key| conf.setter(key).is_none()) && conf.setter(HTTPS).is_some()
-    {
-        for outcome in &mut conf.outcomes {
-            if let ConfOutcome::Unprotected { closes, .. } = outcome
-                && closes.contains(&AMQPS)
-            {
-                *closes = &[AMQPS, HTTPS];
-            }
-        }
     }
 }
 

@@ -10,7 +10,7 @@ use broker_core::secrets::{HIDDEN, is_secret_setting, without_secrets};
 use serde_yaml::Value;
 
 use super::last_value;
-use super::report::{ConfLine, ConfOutcome, ConfReport};
+use super::report::{ConfLine, ConfOutcome};
 use super::rules::{self, Rule};
 use super::syntax::{ConfEntry, key_matches};
 use super::values;
@@ -95,7 +95,7 @@ impl<'a> Translation<'a> {
                 ConfOutcome::Irrelevant("the broker always behaves this way")
             }
             Some(Rule::Unsupported(_, why)) => ConfOutcome::Unsupported(why),
-            Some(Rule::Unprotected(_, closes, why)) => ConfOutcome::Unprotected { why, closes },
+            Some(Rule::Unprotected(_, protects, why)) => ConfOutcome::Unprotected { why, protects },
         }
     }
 
@@ -226,7 +226,6 @@ impl<'a> Translation<'a> {
     pub(super) fn finish(
         self,
         keys: &Keys,
-        report: &mut ConfReport,
         errors: &mut Vec<Diagnostic>,
     ) -> (Vec<Layer>, Vec<ConfLine>, Vec<(&'static str, Diagnostic)>) {
         errors.extend(self.errors);
@@ -243,9 +242,6 @@ impl<'a> Translation<'a> {
         }
         let mut lines = Vec::new();
         for (entry, understood) in self.entries.iter().zip(self.outcomes) {
-            if let ConfOutcome::Unprotected { closes, .. } = understood {
-                report.close(&entry.origin, closes);
-            }
             let line = match &entry.origin {
                 ConfigOrigin::File { position, .. } => position.map_or(0, |position| position.line),
                 _ => 0,

@@ -1,6 +1,7 @@
 //! Keys of the chain of back ends, its cache, and the HTTP and LDAP back ends.
 
 use super::{Rule, Table};
+use crate::rabbitmq_conf::protection::Protected;
 use crate::rabbitmq_conf::values;
 
 pub(super) const RULES: Table = &[
@@ -146,6 +147,22 @@ pub(super) const RULES: Table = &[
         Rule::Unsupported(
             "verify_peer wildcard",
             "the server's certificate and name are always verified",
+        ),
+    ),
+    (
+        "auth_http.ssl_options.crl_check",
+        Rule::Unprotected(
+            "false",
+            Protected::Backend("http"),
+            "the server's certificate is not checked for revocation",
+        ),
+    ),
+    (
+        "auth_ldap.ssl_options.crl_check",
+        Rule::Unprotected(
+            "false",
+            Protected::Backend("ldap"),
+            "the server's certificate is not checked for revocation",
         ),
     ),
     (

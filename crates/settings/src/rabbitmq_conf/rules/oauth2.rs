@@ -1,6 +1,7 @@
 //! Keys of the OAuth 2 back end, and of the web UI's login through it.
 
 use super::{Rule, Table};
+use crate::rabbitmq_conf::protection::Protected;
 use crate::rabbitmq_conf::values;
 
 pub(super) const RULES: Table = &[
@@ -129,7 +130,7 @@ pub(super) const RULES: Table = &[
         "auth_oauth2.https.crl_check auth_oauth2.oauth_providers.*.https.crl_check",
         Rule::Unprotected(
             "false",
-            &[],
+            Protected::Backend("oauth2"),
             "the provider's certificate is not checked for revocation",
         ),
     ),

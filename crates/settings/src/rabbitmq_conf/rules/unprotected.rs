@@ -1,15 +1,24 @@
 //! Keys that ask for a protection which the broker lacks.
 
 use super::{Rule, Table};
-use crate::rabbitmq_conf::listeners::{AMQPS, METRICS};
+use crate::rabbitmq_conf::protection::Protected;
 
 pub(super) const RULES: Table = &[
+    (
+        "default_users.** default_username default_password default_user.** default_pass.**",
+        Rule::Unprotected(
+            "",
+            Protected::FirstUser,
+            "this login is not created; set `default_user` and `default_pass`, or use a \
+             definitions file",
+        ),
+    ),
     (
         "management.restrictions.operator_policy_changes.disabled \
          management.restrictions.quorum_queue_replica_operations.disabled",
         Rule::Unprotected(
             "false",
-            &[],
+            Protected::Broker,
             "administrators can make these changes over HTTP",
         ),
     ),
@@ -17,7 +26,7 @@ pub(super) const RULES: Table = &[
         "credential_validator.validation_backend",
         Rule::Unprotected(
             "rabbit_credential_validator_accept_everything",
-            &[],
+            Protected::Broker,
             "new passwords are not validated",
         ),
     ),
@@ -25,25 +34,29 @@ pub(super) const RULES: Table = &[
         "definitions.import_backend",
         Rule::Unprotected(
             "local_filesystem rabbit_definitions_import_local_filesystem",
-            &[],
+            Protected::Broker,
             "definitions are imported only from local files, so the default user is created \
              instead",
         ),
     ),
     (
         "ssl_options",
-        Rule::Unprotected("none", &[AMQPS], "TLS options must be set one by one"),
+        Rule::Unprotected("none", Protected::Tls, "TLS options must be set one by one"),
     ),
     (
         "trust_store.**",
         Rule::Unprotected(
             "",
-            &[AMQPS],
+            Protected::Tls,
             "client certificates are verified only against CA certificates",
         ),
     ),
     (
         "prometheus.ssl.**",
-        Rule::Unprotected("", &[METRICS], "metrics are served only without TLS"),
+        Rule::Unprotected(
+            "",
+            Protected::Metrics,
+            "metrics are served only without TLS",
+        ),
     ),
 ];

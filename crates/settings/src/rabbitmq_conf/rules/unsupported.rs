@@ -15,13 +15,6 @@ pub(super) const RULES: Table = &[
         ),
     ),
     (
-        "default_users.**",
-        Rule::Unsupported(
-            "",
-            "these users are not created; put them into a definitions file",
-        ),
-    ),
-    (
         "default_policies.**",
         Rule::Unsupported(
             "",

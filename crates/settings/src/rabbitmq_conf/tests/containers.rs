@@ -17,6 +17,7 @@ fn bitnamis_variables_replace_guest() {
     let setup = conf("default_pass = CHANGEME").file("password", "12345\n");
     let file = setup.path("password").display().to_string();
     let setup = setup.variable("RABBITMQ_PASSWORD_FILE", &file);
+    let setup = setup.variable("BITNAMI_DEBUG", "false");
     let auth = setup.loaded().settings.auth;
     assert_eq!(auth.default_user, "user");
     assert_eq!(auth.default_password.reveal(), "12345");
@@ -30,15 +31,32 @@ fn bitnamis_variables_replace_guest() {
     assert!(loaded.unknown_variables.is_empty());
     assert!(!setup.changed().contains("12345"));
 
-    let missing = conf("").variable("RABBITMQ_PASSWORD_FILE", "/nowhere/password");
-    assert!(missing.error().contains("/nowhere/password"));
+    let missing = conf("").variable("RABBITMQ_PASSWORD_FILE", "/opt/bitnami/nowhere");
+    assert!(missing.error().contains("/opt/bitnami/nowhere"));
     let empty = setup.file("password", "\n");
     assert!(empty.error().contains("the file is empty"));
 }
 
 #[test]
+fn bitnamis_login_needs_another_sign_of_bitnami() {
+    for (name, value, user) in [
+        ("RABBITMQ_HOST", "rabbitmq", "guest"),
+        ("RABBITMQ_USERNAME", "app", "guest"),
+        ("RABBITMQ_ERL_COOKIE", "cookie", "user"),
+        ("RABBITMQ_LOGS", "/opt/bitnami/rabbitmq/var/log", "user"),
+        ("BITNAMI_APP_NAME", "rabbitmq", "user"),
+    ] {
+        let setup = conf("").variable("RABBITMQ_PASSWORD", "pw");
+        let auth = setup.variable(name, value).loaded().settings.auth;
+        assert_eq!(auth.default_user, user, "{name}");
+        assert_eq!(auth.default_password.reveal() == "pw", user == "user");
+    }
+}
+
+#[test]
 fn a_clients_variables_beside_those_of_rabbitmqs_image_are_ignored() {
     let setup = conf("")
+        .variable("BITNAMI_DEBUG", "false")
         .variable("RABBITMQ_DEFAULT_PASS", "x")
         .variable("RABBITMQ_PASSWORD", "y")
         .variable("RABBITMQ_VHOST", "shop");
