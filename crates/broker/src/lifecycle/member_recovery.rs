@@ -92,19 +92,27 @@ pub(crate) fn recover(
     Ok(recovered)
 }
 
+/// What a member waits for.
+struct Waiting {
+    /// The text for the log, which may name queues.
+    logged: String,
+    /// The text for the probes, which need no login and so name nothing of a tenant.
+    public: String,
+}
+
 /// Runs rounds until one returns no obstacle. Returns false if the caller has gone first.
 fn run_rounds(
     startup: &Startup,
     caller: &Weak<()>,
-    mut round: impl FnMut(Duration) -> Result<Option<String>, OpenError>,
+    mut round: impl FnMut(Duration) -> Result<Option<Waiting>, OpenError>,
 ) -> Result<bool, OpenError> {
     let (started, mut warn_at) = (Instant::now(), WARN_AFTER);
     while let Some(why) = round(started.elapsed())? {
         if started.elapsed() >= warn_at {
             warn_at = started.elapsed() + WARN_EVERY;
-            tracing::error!("{why}");
+            tracing::error!("{}", why.logged);
         }
-        startup.set_obstacle(Some(why));
+        startup.set_obstacle(Some(why.public));
         let paused = wait_for(async {
             tokio::time::sleep(ROUND_PAUSE).await;
             Some(())
@@ -297,7 +305,7 @@ impl MemberRecovery<'_> {
     }
 
     /// Returns what the member waits for, or `None` if it can start.
-    fn run_round(&mut self, elapsed: Duration) -> Result<Option<String>, OpenError> {
+    fn run_round(&mut self, elapsed: Duration) -> Result<Option<Waiting>, OpenError> {
         let (remains, links) = (Arc::clone(&self.remains), Arc::clone(&self.links));
         let mut round = Round {
             me: self.cluster.node,
@@ -395,7 +403,7 @@ impl MemberRecovery<'_> {
         Ok(None)
     }
 
-    fn describe(&self, obstacle: &Obstacle, what: &str) -> String {
+    fn describe(&self, obstacle: &Obstacle, what: &str) -> Waiting {
         let dir = self.options.data_dir.display();
         let step = match obstacle {
             Obstacle::Silent(nodes) => format!(
@@ -411,7 +419,11 @@ impl MemberRecovery<'_> {
                  `sluicemq check-data {dir} --salvage DIR`, and restore a backup"
             ),
         };
-        format!("this node has damaged files, keeps them all, and waits to recover {what}: {step}")
+        let start = "this node has damaged files, keeps them all, and waits to recover";
+        Waiting {
+            logged: format!("{start} {what}: {step}"),
+            public: format!("{start} what its log names: {step}"),
+        }
     }
 
     fn commit(self) -> Result<Recovered, OpenError> {

@@ -85,7 +85,10 @@ pub(super) fn run_if_diverged(
             };
             let replies = Vec::from_iter(dial(&links, &peers, elapsed).into_iter().filter_map(ask));
             comparison = Comparison::of(&remains, stream, &replies, replies.len() == peers.len());
-            Ok(comparison.is_none().then(|| OBSTACLE.to_owned()))
+            Ok(comparison.is_none().then(|| super::Waiting {
+                logged: OBSTACLE.to_owned(),
+                public: OBSTACLE.to_owned(),
+            }))
         })?;
         let comparison = comparison.ok_or_else(|| failed(io::ErrorKind::Interrupted.into()))?;
         let (rollback, lost) = comparison.plan(options, &metadata)?;
