@@ -145,7 +145,7 @@ impl Broker {
         let prepare = async {
             broker.drop_transient().await;
             broker.upgrade_standalone_rules().await;
-            broker.enable_epochs(startup).await;
+            broker.reach_floor(startup).await;
         };
         let prepare = async {
             match &broker.node.replication {
@@ -163,7 +163,6 @@ impl Broker {
             // This must happen before the first confirm, so that the log of another cluster can
             // never replace this one afterwards.
             replication.membership.agree_on_cluster_id().await;
-            replication.membership.upgrade_rules().await;
             replication.membership.enable_features().await;
             replication.wait_for_group_init().await;
             tokio::select! {
@@ -307,13 +306,14 @@ impl Broker {
         }
     }
 
-    /// Waits until the cluster has epochs, which it lacks if it is new or its data is older than 0.4.0.
-    async fn enable_epochs(&self, startup: &Startup) {
+    /// Waits until the cluster has the rules of release 0.5.0. It lacks them if it is new, or has not
+    /// finished an upgrade to that release.
+    async fn reach_floor(&self, startup: &Startup) {
         let Some(replication) = &self.node.replication else {
             return;
         };
         let mut logged = None;
-        while let Err(obstacle) = replication.membership.enable_epochs().await {
+        while let Err(obstacle) = replication.membership.reach_floor().await {
             if logged.as_ref() != Some(&obstacle) {
                 tracing::warn!("waiting before accepting clients: {obstacle}");
                 startup.set_obstacle(Some(obstacle.to_string()));

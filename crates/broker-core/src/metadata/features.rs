@@ -62,17 +62,26 @@ impl Metadata {
     /// Returns the changes that are still needed to reach the rules and features of this release, in
     /// the order in which they must be logged.
     pub fn due_upgrades(&self) -> Vec<MetadataChange> {
-        let enable = |feature| {
-            (!self.has_feature(feature)).then_some(MetadataChange::EnableFeature { feature })
-        };
+        let mut changes = self.due_migrations();
+        changes.extend(self.change_to_enable(Feature::SafeDefaults));
+        changes
+    }
+
+    /// Returns the changes that are still needed to reach the *floor*, the rules of release 0.5.0, in
+    /// the order in which they must be logged. A node logs them before it serves.
+    pub fn due_migrations(&self) -> Vec<MetadataChange> {
         let changes = [
-            enable(Feature::CompatibleDeclarations),
+            self.change_to_enable(Feature::CompatibleDeclarations),
             (!self.has_upgraded_rules()).then_some(MetadataChange::UpgradeRules),
-            enable(Feature::MessageAccounting),
-            enable(Feature::DeliveryControls),
-            enable(Feature::SafeDefaults),
+            self.change_to_enable(Feature::MessageAccounting),
+            self.change_to_enable(Feature::DeliveryControls),
         ];
         changes.into_iter().flatten().collect()
+    }
+
+    /// Returns the change that enables a feature, unless it is enabled.
+    pub fn change_to_enable(&self, feature: Feature) -> Option<MetadataChange> {
+        (!self.has_feature(feature)).then_some(MetadataChange::EnableFeature { feature })
     }
 
     pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {

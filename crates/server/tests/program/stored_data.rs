@@ -264,10 +264,7 @@ fn a_cluster_opens_whole_and_a_member_that_lost_a_segment_refetches_it() {
         return;
     }
     let root = unpack("0.1.0/three-nodes.tar.gz");
-    run_nodes(
-        [1, 2].map(|node| member(root.path(), LINKS, node)),
-        assert_whole,
-    );
+    missing_node::open_without_node_3(root.path(), LINKS, assert_whole);
 
     let root = unpack("0.1.0/three-nodes.tar.gz");
     run_cluster(root.path(), LINKS, assert_whole);

@@ -79,7 +79,6 @@ pub(in crate::replication) async fn run_membership_task(membership: Weak<Members
                 .is_some_and(|group| group.is_leading())
         {
             this.agree_on_cluster_id().await;
-            this.upgrade_rules().await;
             this.enable_features().await;
             this.advance_group_count().await;
         }

@@ -1,98 +1,141 @@
-//! Switches a cluster on the data of an earlier release to the current metadata rules and features.
+//! Switches a cluster to the current metadata rules: to the *floor*, the rules of release 0.5.0, before
+//! a node serves, and to the feature of this release in the background.
 //!
-//! Every node that can link with this one knows them. But one that has not linked may run an older
-//! release, and still receive the log from a node of the previous release. It would skip the changes
-//! that it cannot read, and so give later queues other ids.
+//! Every node that can link with this one knows the floor. But one that has not linked may run an older
+//! release, and still receive the log from a node of 0.5.0. It would skip the changes that it cannot
+//! read, and so give later queues other ids. A majority is therefore enough only if no such pair of
+//! nodes can exist.
 
 use broker_core::Refusal;
-use broker_core::metadata::{Feature, MetadataChange};
-use cluster::NodeId;
+use broker_core::metadata::Feature;
+use cluster::{NodeId, ReplicaGroup};
 
 use super::Membership;
 
-/// Why a starting node has not enabled epochs yet.
+/// Why a starting node has not brought its cluster to the floor yet.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum UpgradeObstacle {
     #[error(
-        "the cluster has not finished its upgrade to 0.4.0, because node {} has not linked and may \
-         run an older release. Start it on 0.4.0 or later, or forget it, or upgrade node {} to this \
+        "the cluster has not finished its upgrade to 0.5.0, because node {} has not linked and may \
+         run an older release. Start it on 0.5.0 or later, or forget it, or upgrade node {} to this \
          release too",
         unlinked.0,
         previous.0
     )]
     ThreeReleases { unlinked: NodeId, previous: NodeId },
-    #[error("failed to enable the features of this release: {0}")]
+    #[error(
+        "the cluster has not finished its upgrade to 0.5.0, because nodes {} and {} have not linked \
+         and may run two earlier releases. Start one of them on this release, with an empty data \
+         directory if its own is lost",
+        first.0,
+        second.0
+    )]
+    TwoUnlinked { first: NodeId, second: NodeId },
+    #[error("failed to switch the cluster to the rules of this release: {0}")]
     Refused(#[from] Refusal),
 }
 
+/// Checks that no node of 0.5.0 can pass the log to an older one. `previous` is a linked node of 0.5.0.
+/// Without `has_shared_data`, the unlinked nodes have nothing of this cluster to misplace.
+fn check_releases(
+    unlinked: &[NodeId],
+    previous: Option<NodeId>,
+    has_shared_data: bool,
+) -> Result<(), UpgradeObstacle> {
+    match (unlinked, previous) {
+        (&[unlinked, ..], Some(previous)) => {
+            Err(UpgradeObstacle::ThreeReleases { unlinked, previous })
+        }
+        (&[first, second, ..], None) if has_shared_data => {
+            Err(UpgradeObstacle::TwoUnlinked { first, second })
+        }
+        _ => Ok(()),
+    }
+}
+
 impl Membership {
-    /// Enables the feature that brings epochs and request ids, and that precedes the other upgrades. A
-    /// node does not serve without it, so a majority is enough unless a node of the previous release
-    /// could pass it on.
-    pub(crate) async fn enable_epochs(&self) -> Result<(), UpgradeObstacle> {
-        let feature = Feature::CompatibleDeclarations;
-        if self.has_feature(feature) {
+    /// Logs the changes that the cluster lacks to reach the floor. The metadata must be up to date.
+    ///
+    /// Neither the cluster id nor the number of groups is awaited, because both need every node.
+    pub(crate) async fn reach_floor(&self) -> Result<(), UpgradeObstacle> {
+        let (due, has_vhosts) = {
+            let metadata = self.local.engine.metadata.read();
+            let has_vhosts = metadata.vhosts().next().is_some();
+            (metadata.due_migrations(), has_vhosts)
+        };
+        if due.is_empty() {
             return Ok(());
         }
-        let (links, others) = (&self.local.links, self.local.other_nodes());
-        if let Some(&unlinked) = others.iter().find(|node| !links.has_linked(**node))
-            && let Some(&previous) = others
-                .iter()
-                .find(|node| links.accepts_older_releases(**node))
-        {
-            // A node that is starting cannot serve the other nodes' clients as their leader.
-            self.start_transfers();
-            return Err(UpgradeObstacle::ThreeReleases { unlinked, previous });
+        let mut unlinked = self.local.other_nodes();
+        unlinked.retain(|node| !self.local.links.has_linked(*node));
+        // So it is after a conversion from a standalone node, and after `--forget-others`.
+        let is_only_member = self
+            .local
+            .metadata_group()
+            .is_some_and(|group| group.status().members.len() == 1);
+        let previous = self.node_of_previous_release();
+        if let Err(obstacle) = check_releases(&unlinked, previous, has_vhosts && !is_only_member) {
+            if previous.is_some() {
+                // A node that is starting cannot serve the other nodes' clients as their leader.
+                self.start_transfers();
+            }
+            return Err(obstacle);
         }
-        self.lease
-            .commit(&MetadataChange::EnableFeature { feature })
-            .await?;
+        for change in &due {
+            self.lease.commit(change).await?;
+        }
         Ok(())
     }
 
-    /// Proposes the upgrade of the rules if it is still due and this node has linked with all
-    /// others, so that none of them still runs release 0.1.0. The cluster must have its id first,
-    /// because the id keeps such a node from linking with one of release 0.2.0.
-    pub(crate) async fn upgrade_rules(&self) {
-        let is_upgraded = self.local.engine.metadata.read().has_upgraded_rules();
-        if is_upgraded
-            || self.identity().cluster_id().is_none()
-            || !self.local.has_linked_with_all()
-        {
-            return;
-        }
-        if let Err(refusal) = self.lease.commit(&MetadataChange::UpgradeRules).await {
-            tracing::warn!(%refusal, "failed to switch the cluster to the rules of this release; retrying");
-        }
-    }
-
-    /// Proposes the remaining features if they are still due and this node has linked with all others.
-    /// Nodes that differ in `quorum.groups` do not finish their upgrade.
+    /// Proposes the feature of this release if it is still due, this node has linked with all others,
+    /// and none of them runs release 0.5.0. The cluster must have reached the floor.
     pub(crate) async fn enable_features(&self) {
-        let has_previous_release = || {
-            let mut others = self.local.other_nodes().into_iter();
-            others.any(|node| self.local.links.accepts_older_releases(node))
+        let due = {
+            let metadata = self.local.engine.metadata.read();
+            metadata.change_to_enable(Feature::SafeDefaults)
         };
-        for feature in [
-            Feature::MessageAccounting,
-            Feature::DeliveryControls,
-            Feature::SafeDefaults,
-        ] {
-            if !self.has_feature( feature)
-                && self.local.has_linked_with_all()
-                // Release 0.5.0 does not know this one.
-                && (feature != Feature::SafeDefaults || !has_previous_release())
-                && self.group_conflicts().is_empty()
-                && let Err(refusal) = self.lease.commit(&MetadataChange::EnableFeature { feature })
-                    .await
-            {
-                tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
-                return;
-            }
+        if let Some(change) = due
+            && self.local.has_linked_with_all()
+            && self.node_of_previous_release().is_none()
+            && let Err(refusal) = self.lease.commit(&change).await
+        {
+            tracing::warn!(%refusal, "failed to enable the features of this release; retrying");
         }
     }
 
-    fn has_feature(&self, feature: Feature) -> bool {
-        self.local.engine.metadata.read().has_feature(feature)
+    /// Returns a node that ran release 0.5.0 when it last linked with this one.
+    fn node_of_previous_release(&self) -> Option<NodeId> {
+        let mut others = self.local.other_nodes().into_iter();
+        others.find(|node| self.local.links.accepts_older_releases(*node))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_is_enough_unless_a_node_of_0_5_0_could_reach_an_older_one() {
+        let (two, four, five) = (NodeId(2), NodeId(4), NodeId(5));
+        for has_shared_data in [false, true] {
+            assert_eq!(check_releases(&[], None, has_shared_data), Ok(()));
+            assert_eq!(check_releases(&[], Some(two), has_shared_data), Ok(()));
+            assert_eq!(check_releases(&[four], None, has_shared_data), Ok(()));
+            assert_eq!(
+                check_releases(&[four], Some(two), has_shared_data),
+                Err(UpgradeObstacle::ThreeReleases {
+                    unlinked: four,
+                    previous: two
+                })
+            );
+        }
+        assert_eq!(check_releases(&[four, five], None, false), Ok(()));
+        assert_eq!(
+            check_releases(&[four, five], None, true),
+            Err(UpgradeObstacle::TwoUnlinked {
+                first: four,
+                second: five
+            })
+        );
     }
 }

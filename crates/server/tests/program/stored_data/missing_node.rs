@@ -1,4 +1,4 @@
-//! A stopped cluster of a release without epochs starts on this one while a node is missing.
+//! A stopped cluster of an earlier release starts on this one while a node is missing.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,8 +7,10 @@ use std::process::Command;
 use serde_json::json;
 
 use super::release::{Release, get, publish, texts};
-use super::{can_listen, member, stop};
-use crate::support::{Program, until};
+use super::{ALICE, can_listen, member, request, stop};
+use crate::support::{Program, http_as, until};
+
+const POLICY: &str = "/api/policies/shop/floor";
 
 /// Sends a message through a quorum queue that has its members on all three nodes.
 fn assert_confirms(address: SocketAddr, text: &str) {
@@ -17,24 +19,36 @@ fn assert_confirms(address: SocketAddr, text: &str) {
     until(look, |found| found.last().is_some_and(|last| last == text));
 }
 
-fn start(release: &Release, root: &Path, node: usize) -> Program {
-    Program::start(member(root, release.links, node))
+/// Sets a policy that needs the rules of release 0.5.0, and returns the status of the answer.
+fn set_policy(address: SocketAddr) -> u16 {
+    let policy = json!({"pattern": "^floor$", "definition": {"max-prefetch": 5}});
+    http_as(ALICE, address, "PUT", POLICY, &policy.to_string()).0
 }
 
-/// Opens the cluster with nodes 1 and 2, and then lets node 3 take the place of node 2.
+fn start(links: [&str; 3], root: &Path, node: usize) -> Program {
+    Program::start(member(root, links, node))
+}
+
 pub(super) fn open_with_a_majority(release: &Release) {
-    if !can_listen(release.links) {
-        return;
+    if can_listen(release.links) {
+        let root = release.unpack("three-nodes");
+        open_without_node_3(root.path(), release.links, release.assert_contents);
     }
-    let root = release.unpack("three-nodes");
-    let [mut first, mut second] = [1, 2].map(|node| start(release, root.path(), node));
+}
+
+/// Opens a cluster with nodes 1 and 2, and then lets node 3 take the place of node 2.
+pub(super) fn open_without_node_3(root: &Path, links: [&str; 3], assert_contents: fn(SocketAddr)) {
+    let [mut first, mut second] = [1, 2].map(|node| start(links, root, node));
     let address = first.listens("management");
     second.ready();
-    (release.assert_contents)(address);
+    assert_contents(address);
     assert_confirms(address, "without node 3");
+    assert_eq!(set_policy(address), 201);
 
-    let mut third = start(release, root.path(), 3);
+    let mut third = start(links, root, 3);
     let address = third.listens("management");
+    let policy = request(address, "GET", POLICY, "");
+    assert_eq!(policy["definition"]["max-prefetch"], 5);
     stop(vec![second]);
     assert_confirms(address, "without node 2");
     assert_eq!(get(address, "quorum", 200).len(), 95 + 2);
@@ -48,15 +62,18 @@ pub(super) fn wait_beside_the_previous_release(release: &Release, previous: &Pat
     command.args(member(root.path(), release.links, 2).get_args());
     command.env_clear().stderr(std::process::Stdio::piped());
     let mut second = Program::start(command);
-    let mut first = start(release, root.path(), 1);
+    let mut first = start(release.links, root.path(), 1);
     first.line_with("because node 3 has not linked");
     // The waiting node is a member of the majority, and leaves the groups to the other one.
     let address = second.listens("management");
     assert_confirms(address, "while node 1 waits");
+    assert_ne!(set_policy(address), 201, "the rules have changed");
     assert!(!first.log.iter().any(|line| line.contains("ready amqp=")));
 
     stop(vec![second]);
-    let second = start(release, root.path(), 2);
-    assert_confirms(first.listens("management"), "with two upgraded nodes");
+    let second = start(release.links, root.path(), 2);
+    let address = first.listens("management");
+    assert_confirms(address, "with two upgraded nodes");
+    assert_eq!(set_policy(address), 201);
     stop(vec![first, second]);
 }
