@@ -30,10 +30,9 @@ pub(crate) use resolver::{
     DefaultsPrecedence, SettingsInputs, effective_settings, merge_definitions,
 };
 pub use resolver::{EffectiveDefinition, EffectiveSettings, SettingSource};
-pub use work_keys::first_work_argument;
 pub(crate) use work_keys::{
-    GROUP_MAX_LENGTH, QPID_GROUP_HEADER, ineffective_work_arguments, invalid_own_argument,
-    work_argument_names,
+    GROUP_MAX_LENGTH, QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments,
+    invalid_own_argument, work_argument_names,
 };
 
 use crate::names::VhostName;
@@ -181,7 +180,7 @@ impl PolicyForm {
         }
     }
 
-    /// Returns whether it has a field that release 0.4.0 would ignore.
+    /// Returns whether it has a field of an additive policy.
     pub fn has_additive_fields(&self) -> bool {
         self.until_ms.is_some()
             || self

@@ -186,9 +186,7 @@ impl MetadataStore {
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
-        let checked = value_checks::check_change(change)
-            .and_then(|()| revision::check_proposal(change, || self.read()));
-        if let Err(refusal) = checked {
+        if let Err(refusal) = value_checks::check_change(change) {
             // The receiver is still alive, so this cannot fail.
             let _ = sender.send((0, Err(refusal)));
             return receiver;

@@ -133,12 +133,9 @@ impl ImportProgress {
         change: &MetadataChange,
         refusal: Refusal,
     ) -> Result<(), Box<ImportError>> {
-        // Only one vhost has the event exchange, and only once all nodes know it.
+        // Only one vhost has the event exchange.
         if change.event_exchange_vhost().is_some()
-            && matches!(
-                refusal,
-                Refusal::ExchangeNotFound { .. } | Refusal::UpgradeUnfinished { .. }
-            )
+            && matches!(refusal, Refusal::ExchangeNotFound { .. })
             && let Some(object) = ImportedObject::of(change)
         {
             self.report.skip_unsupported(object, refusal.to_string());

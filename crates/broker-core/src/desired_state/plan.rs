@@ -8,7 +8,7 @@ use crate::definitions::{
     PolicyDefinition, UserDefinition, VhostDefinition,
 };
 use crate::metadata::{
-    Destination, Feature, FileChanges, FileObject, FileOwner, Limits, Metadata, MetadataChange,
+    Destination, FileChanges, FileObject, FileOwner, Limits, Metadata, MetadataChange,
     MetadataEvent, ParameterAuthor, PolicyPlan, UserRecord, is_standard_exchange,
     keep_last_reconfigurations,
 };
@@ -138,7 +138,7 @@ impl DesiredState {
         if let Some(change) = self.record_spent_consents((metadata, &planner.after), owner) {
             planner.add(change)?;
         }
-        let adopted = self.adopted(&named, metadata, owner)?;
+        let adopted = self.adopted(&named, metadata, owner);
         Ok(FilePlan {
             waiting,
             ..planner.finish(metadata, owner, (named, adopted))
@@ -214,9 +214,9 @@ impl DesiredState {
         named: &BTreeSet<FileObject>,
         metadata: &Metadata,
         owner: FileOwner,
-    ) -> Result<Vec<FileObject>, Box<ImportError>> {
+    ) -> Vec<FileObject> {
         let Some(objects) = self.objects.as_ref().filter(|own| own.adopt) else {
-            return Ok(Vec::new());
+            return Vec::new();
         };
         let users = objects.definitions.users.iter().flatten();
         let references = users.filter(|own| own.tags.is_none());
@@ -234,12 +234,7 @@ impl DesiredState {
                 && metadata.has_object(object)
                 && metadata.owner_of(object).is_none()
         };
-        let adopted = Vec::from_iter(named.iter().filter(is_adopted).cloned());
-        if !adopted.is_empty() && !metadata.has_feature(Feature::DeliveryControls) {
-            let what = "a policy file with `adopt: true`".into();
-            return Err(unnamed_error(Refusal::UpgradeUnfinished { what }));
-        }
-        Ok(adopted)
+        Vec::from_iter(named.iter().filter(is_adopted).cloned())
     }
 
     fn add_policies(

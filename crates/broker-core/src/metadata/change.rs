@@ -130,8 +130,7 @@ pub enum MetadataChange {
         #[serde(default)]
         defaults: Vec<FileDefaults>,
     },
-    /// Applies several changes, or none of them. Must not be proposed before
-    /// [`Metadata::check_knows_file_changes`](super::Metadata::check_knows_file_changes) succeeds.
+    /// Applies several changes, or none of them.
     ApplyFiles(FileChanges),
 
     /// Sets a runtime parameter. A paused one stays paused.
@@ -192,8 +191,7 @@ pub enum MetadataChange {
 
     /// Creates a queue, or confirms that an equivalent one exists.
     DeclareQueue(QueueDeclaration),
-    /// Creates the default dead-letter queue, unless a queue has its name. Must not be proposed
-    /// before `Feature::MessageAccounting` is enabled.
+    /// Creates the default dead-letter queue, unless a queue has its name.
     CreateDefaultDeadLetterQueue(QueueDeclaration),
     /// Deletes a queue by name, on behalf of a client. Does nothing if it does not exist.
     DeleteQueue(QueueDeletion),
@@ -209,18 +207,15 @@ pub enum MetadataChange {
         why: QueueDeleteReason,
         round: u64,
     },
-    /// Pauses or resumes the deliveries of a queue. Does nothing if it does not exist. Must not be
-    /// proposed while any node runs a release without it.
+    /// Pauses or resumes the deliveries of a queue. Does nothing if it does not exist.
     SetQueuePaused { queue: QueueId, paused: bool },
-    /// Replaces the arguments of a queue, and adds those that it had to its earlier ones. Must not be
-    /// proposed before `Feature::DeliveryControls` is enabled.
+    /// Replaces the arguments of a queue, and adds those that it had to its earlier ones.
     SetQueueArguments {
         vhost: VhostName,
         queue: QueueName,
         arguments: Table,
     },
-    /// Replaces the earlier sets of arguments with which a queue may be declared. Must not be proposed
-    /// before `Feature::DeliveryControls` is enabled.
+    /// Replaces the earlier sets of arguments with which a queue may be declared.
     SetEarlierArguments {
         vhost: VhostName,
         queue: QueueName,
@@ -271,11 +266,9 @@ pub enum MetadataChange {
     },
     /// Removes a node from the cluster, and deletes the queues that existed only on that node.
     ForgetNode { node: NodeId },
-    /// Gives the cluster an id, unless it has one. Must not be proposed while any node runs release
-    /// 0.1.0.
+    /// Gives the cluster an id, unless it has one.
     AssignClusterId { id: Box<str> },
-    /// Gives the cluster a name. Only a configured name replaces an earlier one. Must not be
-    /// proposed before `Feature::MessageAccounting` is enabled.
+    /// Gives the cluster a name. Only a configured name replaces an earlier one.
     NameCluster { name: Box<str>, is_configured: bool },
     /// Makes a node the home node of all queues. Logged only when a standalone node becomes a
     /// cluster.
@@ -298,20 +291,16 @@ pub enum MetadataChange {
         group: GroupId,
         original: Option<Vec<NodeId>>,
     },
-    /// Records or raises the number of replica groups. Must not be proposed before
-    /// `Feature::MessageAccounting` is enabled.
+    /// Records or raises the number of replica groups.
     ChangeGroups { step: GroupChange },
-    /// Takes a step in the recovery of replica groups that have lost their majority. Must not be
-    /// proposed before `Feature::MessageAccounting` is enabled.
+    /// Takes a step in the recovery of replica groups that have lost their majority.
     RecoverGroups { step: RecoveryStep },
-    /// Takes a step of a resize, unless another was taken since this revision. Must not be proposed
-    /// before `Feature::CompatibleDeclarations` is enabled.
+    /// Takes a step of a resize, unless another was taken since this revision.
     Resize { revision: u64, step: ResizeStep },
 
     /// Replaces the cluster-wide defaults and limits.
     SetDefaults { defaults: ClusterDefaults },
-    /// Replaces the rules of release 0.1.0 with the current ones, unless that has been done. Must
-    /// not be proposed while any node runs a release that does not know this change.
+    /// Replaces the rules of release 0.1.0 with the current ones, unless that has been done.
     UpgradeRules,
     /// Enables a feature, unless that has been done. Must not be proposed while any node runs a
     /// release without it.

@@ -8,7 +8,7 @@ use amqp::Table;
 use super::event::MetadataEvent;
 use super::queue_checks::with_type;
 use super::vhost::Vhost;
-use super::{Feature, Metadata, MetadataChange, QueueDeclaration, QueueId};
+use super::{Metadata, MetadataChange, QueueDeclaration, QueueId};
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::names::{QueueName, VhostName};
 use crate::refusal::Result;
@@ -40,12 +40,10 @@ impl Metadata {
         self.default_dead_letter_queues.iter().copied()
     }
 
-    /// Returns whether a vhost exists and can have a default dead-letter queue, but has no queue of
-    /// that name.
+    /// Returns whether a vhost exists, but has no queue with the name of the default dead-letter queue.
     pub fn lacks_default_dead_letter_queue(&self, vhost: &VhostName) -> bool {
         let found = self.vhost(vhost);
-        self.has_feature(Feature::MessageAccounting)
-            && found.is_ok_and(|found| found.queue(DEFAULT_DEAD_LETTER_QUEUE).is_none())
+        found.is_ok_and(|found| found.queue(DEFAULT_DEAD_LETTER_QUEUE).is_none())
     }
 
     /// Returns the number of queues that count against a vhost's `max-queues`.

@@ -3,7 +3,7 @@
 //!
 //! A node begins an epoch at each start. The majority ends it when the node has stopped or has been
 //! silent for too long. If the node is still running, it then closes its connections and begins the
-//! next. None of these changes may be proposed before [`Feature::CompatibleDeclarations`].
+//! next.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -110,7 +110,6 @@ pub struct FileChanges {
     /// The objects that they create, unless a client has just done so.
     pub created: Vec<FileObject>,
     /// The existing objects that count as created by them from now on, unless other files have done so.
-    /// This needs [`Feature::DeliveryControls`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub adopted: Vec<FileObject>,
 }

@@ -100,7 +100,7 @@ pub(crate) fn work_argument_names() -> impl Iterator<Item = &'static str> + Clon
 }
 
 /// Returns the name of the first argument that is a work queue setting.
-pub fn first_work_argument(arguments: &Table) -> Option<String> {
+pub(crate) fn first_work_argument(arguments: &Table) -> Option<String> {
     let mut names = arguments.iter().map(|(name, _)| name.as_bytes());
     let name = names.find_map(|name| work_argument_names().find(|own| own.as_bytes() == name))?;
     Some(name.to_owned())

@@ -33,8 +33,6 @@ pub struct WorkSettings {
     pub rate: Option<DeliveryRate>,
     /// The limit on the unacknowledged messages of the whole queue, at least 1.
     pub max_unacked: Option<u64>,
-    /// Whether all nodes can read the notes in a leader's decisions about keys.
-    pub logs_notes: bool,
 }
 
 impl WorkSettings {

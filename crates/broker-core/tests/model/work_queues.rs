@@ -119,15 +119,9 @@ fn settings() -> impl Strategy<Value = QueueSettings> {
                 groups,
                 rate,
                 max_unacked,
-                logs_notes: false,
             };
             QueueSettings {
-                work: (work != WorkSettings::default()).then(|| {
-                    Arc::new(WorkSettings {
-                        logs_notes: true,
-                        ..work
-                    })
-                }),
+                work: (work != WorkSettings::default()).then(|| Arc::new(work)),
                 max_length,
                 overflow: if rejects {
                     Overflow::RejectPublish

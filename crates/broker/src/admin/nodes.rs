@@ -1,7 +1,7 @@
 //! Adds nodes to the cluster and removes them.
 
 use broker_core::Refusal;
-use broker_core::metadata::{Feature, GroupId, MetadataChange, RecoveryStep};
+use broker_core::metadata::{GroupId, MetadataChange, RecoveryStep};
 use cluster::{NodeId, Survey};
 
 use crate::base::consent::LossConsent;
@@ -40,12 +40,6 @@ pub enum NodeMembershipError {
         /// The queues and what they may lose, as sentences.
         losses: String,
     },
-    /// The node was removed, but the cluster has not finished its upgrade from 0.2.0 or earlier.
-    #[error(
-        "node {0} was removed, but its replica groups cannot be recovered before all nodes run \
-         this release: upgrade or forget the others, and then forget node {0} again"
-    )]
-    UpgradePending(u64),
     /// The node number or the address is invalid.
     #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = NODES_MAX)]
     Malformed,
@@ -123,18 +117,6 @@ impl Broker {
             && let Some(losses) = describe_losses(replication, &lost)
         {
             return Err(NodeMembershipError::NeedsConsent { node, losses });
-        }
-        let can_recover = || {
-            let metadata = replication.local.engine.metadata.read();
-            metadata.has_feature(Feature::MessageAccounting)
-        };
-        if !can_recover() {
-            // This may be the last node that has not been upgraded.
-            self.apply(&MetadataChange::ForgetNode { node: id }).await?;
-            replication.membership.enable_features().await;
-            if !can_recover() {
-                return Err(NodeMembershipError::UpgradePending(node));
-            }
         }
         let groups = Vec::from_iter(lost.iter().map(|(group, _)| *group));
         let step = RecoveryStep::Begin { node: id, groups };

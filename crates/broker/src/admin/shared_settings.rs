@@ -11,7 +11,7 @@ impl Broker {
     }
 
     /// Gives all nodes of the cluster this name. Without one, a cluster keeps its name or gets that
-    /// of its first node. During an upgrade from 0.2.0, this takes effect when it has finished.
+    /// of its first node.
     pub async fn name_cluster(&self, configured: Option<String>) {
         if let Some(replication) = &self.node().replication {
             replication.membership.name_cluster(configured).await;

@@ -9,7 +9,6 @@
 
 use std::sync::atomic::Ordering;
 
-use broker_core::metadata::Feature;
 use broker_core::queue::ReturnCause;
 
 use super::Engine;
@@ -28,7 +27,7 @@ impl Engine {
             ReturnCause::Nack | ReturnCause::Reject | ReturnCause::Recover
         );
         if connection.is_under_back_pressure() || connection.claims_to_be_link && !is_explicit {
-            self.broker_cause_or(cause)
+            ReturnCause::Broker
         } else {
             cause
         }
@@ -38,22 +37,13 @@ impl Engine {
     /// against one delivery, and does not count against the others, in any queue.
     pub(super) fn close_cause(&self, channel: &ChannelState, cause: ReturnCause) -> ReturnCause {
         if channel.facts.has_timed_out.load(Ordering::Acquire) {
-            self.broker_cause_or(cause)
+            ReturnCause::Broker
         } else if channel.connection.is_lost.load(Ordering::Acquire)
             && cause == ReturnCause::ChannelClosed
         {
             self.return_cause(&channel.connection, ReturnCause::ConnectionLost)
         } else {
             self.return_cause(&channel.connection, cause)
-        }
-    }
-
-    /// Returns [`ReturnCause::Broker`], or `cause` while a node may not know that one.
-    pub(crate) fn broker_cause_or(&self, cause: ReturnCause) -> ReturnCause {
-        if self.metadata.read().has_feature(Feature::MessageAccounting) {
-            ReturnCause::Broker
-        } else {
-            cause
         }
     }
 

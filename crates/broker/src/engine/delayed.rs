@@ -13,6 +13,7 @@ use broker_core::metadata::{ExchangeRecord, Metadata, QueueRecord, Vhost};
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::settings::{DeadLetterStrategy, QueueKind, QueueSettings};
+use broker_core::work_queue::DELIVERY_TIME_HEADER;
 use broker_core::{ExchangeName, QueueName, expiration};
 
 use super::Engine;
@@ -176,7 +177,9 @@ pub(crate) fn release(
         expires_at: expiration.map(|span| now + span),
         delivery_count: 0,
         acquired_count: 0,
-        has_delivery_time: engine.has_delivery_time(Properties::trusted(&properties)),
+        has_delivery_time: Properties::trusted(&properties)
+            .header(DELIVERY_TIME_HEADER)
+            .is_some(),
         is_moved: false,
     };
     let parts = route.parts(engine, &progress);

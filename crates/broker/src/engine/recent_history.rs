@@ -13,6 +13,7 @@ use broker_core::metadata::{Binding, Destination};
 use broker_core::router::{
     LazyMessage, MessageView as _, RouteRequest, RouteResult, carbon_copy_keys,
 };
+use broker_core::work_queue::DELIVERY_TIME_HEADER;
 use broker_core::{ExchangeName, VhostName};
 use dashmap::DashMap;
 
@@ -104,7 +105,9 @@ impl RecentHistories {
                 persistent: scan.delivery_mode == Some(2),
                 priority: scan.priority,
                 published_at: clock::now(),
-                has_delivery_time: engine.has_delivery_time(Properties::trusted(blob.properties)),
+                has_delivery_time: Properties::trusted(blob.properties)
+                    .header(DELIVERY_TIME_HEADER)
+                    .is_some(),
                 ..EntryMeta::default()
             };
             let message = blob.as_new_message();

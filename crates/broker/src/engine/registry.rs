@@ -6,11 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use amqp::Properties;
 use broker_core::ExchangeName;
-use broker_core::metadata::{Feature, GroupId, QueueId, QueueRecord};
+use broker_core::metadata::{GroupId, QueueId, QueueRecord};
 use broker_core::settings::{QueueKind, QueueSettings};
-use broker_core::work_queue::DELIVERY_TIME_HEADER;
 use cluster::NodeId;
 use storage::{LogStreamId, StoreId};
 
@@ -217,15 +215,6 @@ impl Engine {
         record
             .map(|record| record.settings.clone())
             .unwrap_or_default()
-    }
-
-    /// Returns whether a message with these properties is scheduled by the queues that it enters.
-    pub(crate) fn has_delivery_time(&self, properties: Properties<'_>) -> bool {
-        match properties.header(DELIVERY_TIME_HEADER) {
-            None => false,
-            Some(amqp::Value::Timestamp(_)) => self.metadata.read().has_revised_work_queues(),
-            Some(_) => self.metadata.read().has_feature(Feature::MessageAccounting),
-        }
     }
 
     /// Returns the queues of a replica group.

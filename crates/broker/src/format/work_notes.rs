@@ -1,4 +1,4 @@
-//! The list in a batch's command `keys`. It has notes only once all nodes run release 0.4.0.
+//! The list in a batch's command `keys`.
 //!
 //! ```text
 //! list = forgotten entry id u64 * · note *

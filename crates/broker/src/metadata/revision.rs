@@ -9,14 +9,12 @@
 //! `"revision": 3`, and so does an exchange of type `x-federation-upstream`. A declaration of a
 //! stream needs `"revision": 4`. Later additions need their [`Feature`] instead.
 
-use std::ops::Deref;
-
 use broker_core::Refusal;
 use broker_core::arguments::{QUEUE_TYPE, refused_by_first_release};
 use broker_core::exchange::ExchangeKind;
 use broker_core::flow::DiskLimit;
 use broker_core::metadata::{Feature, Metadata, MetadataChange};
-use broker_core::policy::{PolicyForm, first_work_argument};
+use broker_core::policy::PolicyForm;
 use broker_core::policy_value::PolicyValue;
 use broker_core::setting_table::{self, Section};
 use broker_core::settings::QueueKind;
@@ -111,59 +109,6 @@ fn sets_disk_limit(change: &MetadataChange) -> bool {
         } => limits.iter().any(|(name, _)| &**name == wanted),
         _ => false,
     }
-}
-
-/// Describes what release 0.4.0 could not read in a change, or would ignore.
-fn addition_of_0_5_0(change: &MetadataChange) -> Option<&'static str> {
-    let is_additive = match change {
-        MetadataChange::SetQueueArguments { .. } | MetadataChange::SetEarlierArguments { .. } => {
-            return Some("a change of a queue's arguments");
-        }
-        MetadataChange::SetPolicy { policy, .. } => policy.has_additive_fields(),
-        MetadataChange::ReplaceFilePolicies { policies, .. } => policies
-            .iter()
-            .any(|file| file.policy.has_additive_fields()),
-        _ => false,
-    };
-    is_additive.then_some("an additive policy")
-}
-
-/// Refuses a new queue with a work queue argument until all nodes obey it. Earlier releases accepted
-/// those arguments, so this is checked before the declaration is logged. So is `ApplyFiles`, which they
-/// cannot read.
-pub(super) fn check_proposal<M: Deref<Target = Metadata>>(
-    change: &MetadataChange,
-    metadata: impl FnOnce() -> M,
-) -> Result<(), Refusal> {
-    if let Some(what) = change.parts().iter().find_map(addition_of_0_5_0) {
-        // This flag follows those that `ApplyFiles` needs.
-        let is_known = metadata().has_feature(Feature::DeliveryControls);
-        return is_known.ok_or_else(|| Refusal::UpgradeUnfinished { what: what.into() });
-    }
-    let wanted = match change {
-        MetadataChange::DeclareQueue(wanted) => wanted,
-        MetadataChange::ApplyFiles(_) => return metadata().check_knows_file_changes(),
-        _ => return Ok(()),
-    };
-    let Some(argument) = first_work_argument(&wanted.arguments) else {
-        return Ok(());
-    };
-    let metadata = metadata();
-    let vhost = metadata.vhost(&wanted.vhost);
-    if metadata.has_revised_work_queues() && metadata.has_feature(Feature::MessageAccounting)
-        || vhost.is_ok_and(|vhost| vhost.queue(wanted.queue.as_str()).is_some())
-    {
-        return Ok(());
-    }
-    if let Some(what) = revised_work_setting(change) {
-        return Err(Refusal::UpgradeUnfinished { what: what.into() });
-    }
-    if metadata.has_feature(Feature::MessageAccounting) {
-        return Ok(());
-    }
-    Err(Refusal::UpgradeUnfinished {
-        what: format!("the argument '{argument}' of queue '{}'", wanted.queue).into(),
-    })
 }
 
 /// Returns the revision to log with a change, if it needs one.
@@ -364,42 +309,22 @@ mod tests {
             {"name": "p", "pattern": "", "definition": {"member-placement-tag": "az"}}}"#;
         let (policy, mut metadata) = (read_change(json).unwrap(), Metadata::default());
         assert!(check(&metadata, &policy, json).is_err());
-        for upgrade in metadata.due_upgrades() {
+        for upgrade in metadata.due_migrations() {
             metadata.apply(&upgrade).unwrap();
         }
         assert!(check(&metadata, &policy, json).is_ok());
     }
 
     #[test]
-    fn a_prefetch_in_a_policy_is_refused_while_a_node_may_run_the_previous_release() {
+    fn a_prefetch_in_a_policy_is_refused_in_a_log_from_before_the_floor() {
         let json = br#"{"change": "set_policy", "vhost": "/", "scope": "user", "policy":
             {"name": "p", "pattern": "", "definition": {"max-prefetch": 5}}}"#;
         let (policy, mut metadata) = (read_change(json).unwrap(), Metadata::default());
-        for upgrade in metadata.due_upgrades() {
+        for upgrade in metadata.due_migrations() {
             assert!(check(&metadata, &policy, json).is_err());
             metadata.apply(&upgrade).unwrap();
         }
         assert!(check(&metadata, &policy, json).is_ok());
-    }
-
-    #[test]
-    fn additive_policies_and_changed_arguments_are_not_proposed_while_a_node_may_run_the_previous_release()
-     {
-        let policy = br#"{"change": "set_policy", "vhost": "/", "scope": "user", "policy":
-            {"name": "p", "pattern": "", "additive": true, "definition": {"max-length": 5}}}"#;
-        let arguments = MetadataChange::SetQueueArguments {
-            vhost: VhostName::new("/"),
-            queue: QueueName::new("q"),
-            arguments: Table::new(),
-        };
-        for change in [read_change(policy).unwrap(), arguments] {
-            let mut metadata = Metadata::default();
-            for upgrade in metadata.due_upgrades() {
-                assert!(check_proposal(&change, || &metadata).is_err());
-                metadata.apply(&upgrade).unwrap();
-            }
-            assert!(check_proposal(&change, || &metadata).is_ok());
-        }
     }
 
     #[test]

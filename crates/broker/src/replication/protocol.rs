@@ -91,7 +91,6 @@ pub(super) enum WireCause {
     ChannelClosed,
     ConnectionLost,
     Timeout,
-    /// Sent only after `Feature::MessageAccounting` is enabled.
     Broker,
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use broker::Broker;
 use broker::admin::{GroupView, MessageState, MessageStateFilter, NotReady, QueuedMessage};
-use broker_core::metadata::{Feature, MetadataSnapshot};
+use broker_core::metadata::MetadataSnapshot;
 use broker_core::{Metadata, VhostName};
 
 use crate::clients::message_of;
@@ -17,8 +17,6 @@ use crate::{accounting, places};
 /// A node's view of the cluster.
 pub(crate) struct Status {
     pub(crate) readiness: Result<(), NotReady>,
-    /// Whether the feature is enabled. Until then, there is no default dead-letter queue.
-    pub(crate) has_message_accounting: bool,
     /// By number, so the metadata group comes first.
     pub(crate) groups: Vec<GroupView>,
     /// Where the queues of the plan are.
@@ -34,7 +32,6 @@ pub(crate) struct Status {
 impl Status {
     pub(crate) fn of(broker: &Broker, plan: &Plan) -> Self {
         accounting::check(broker, plan);
-        let has_message_accounting = broker.metadata().has_feature(Feature::MessageAccounting);
         let groups = broker.metadata_group().into_iter();
         let places = places::of(
             broker,
@@ -48,7 +45,6 @@ impl Status {
         Self {
             has_shovel_position,
             readiness: broker.readiness(),
-            has_message_accounting,
             groups: groups.chain(broker.queue_groups()).collect(),
             places: Vec::from_iter(places.into_iter().map(|(queue, _, place)| (queue, place))),
             read_streams: read_streams(broker, plan),

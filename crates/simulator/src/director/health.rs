@@ -47,9 +47,6 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
         if let Err(why) = status.readiness {
             return Err(not_live(format!("node {node} is not ready: {why}")));
         }
-        if !status.has_message_accounting {
-            return Err(not_live(format!("node {node} has no message accounting")));
-        }
         for (group, first) in status.groups.iter().zip(&statuses[0].groups) {
             // A group that is reserved for queues with more replicas has one on every node.
             let has_all_nodes = reserved.contains(&Place::Group(group.group));

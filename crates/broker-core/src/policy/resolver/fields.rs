@@ -348,12 +348,8 @@ impl Resolver<'_> {
             groups: self.groups(),
             rate: self.rate(),
             max_unacked: self.number(rows::MAX_UNACKED),
-            logs_notes: false,
         };
-        (settings != WorkSettings::default()).then_some(WorkSettings {
-            logs_notes: self.inputs.has_revised_work_queues,
-            ..settings
-        })
+        (settings != WorkSettings::default()).then_some(settings)
     }
 
     fn deduplication(&mut self) -> Option<DeduplicationSettings> {

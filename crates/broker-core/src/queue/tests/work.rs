@@ -33,7 +33,6 @@ fn settings() -> QueueSettings {
             max_unacked: Some(1),
             max_length: None,
         }),
-        logs_notes: true,
         ..WorkSettings::default()
     };
     QueueSettings {

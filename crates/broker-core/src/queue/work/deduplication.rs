@@ -276,7 +276,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             .as_mut()
             .map(|keys| std::mem::take(&mut keys.decisions));
         let (mut decisions, notes) = (taken.unwrap_or_default(), std::mem::take(&mut work.notes));
-        if work.settings.as_ref().is_some_and(|own| own.logs_notes) {
+        if work.settings.is_some() {
             decisions.notes = notes;
         }
         (decisions != KeyDecisions::default()).then_some(decisions)

@@ -3,7 +3,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use broker_core::metadata::{Feature, MetadataChange};
+use broker_core::metadata::MetadataChange;
 
 use super::Membership;
 
@@ -20,15 +20,13 @@ impl Membership {
 
     /// Returns whether nothing is left to do.
     async fn try_to_name_cluster(&self, configured: Option<&str>) -> bool {
-        let (is_named, has_feature) = {
+        let is_named = {
             let metadata = self.local.engine.metadata.read();
             let recorded = metadata.membership().cluster_name();
-            let is_named = recorded.is_some() && (configured.is_none() || configured == recorded);
-            (is_named, metadata.has_feature(Feature::MessageAccounting))
+            recorded.is_some() && (configured.is_none() || configured == recorded)
         };
-        // Until the feature is enabled, the change could reach a node that cannot read it.
-        if is_named || !has_feature {
-            return is_named;
+        if is_named {
+            return true;
         }
         let first = self
             .local

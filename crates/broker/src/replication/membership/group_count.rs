@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use broker_core::metadata::{Feature, GroupChange, GroupId, MetadataChange};
+use broker_core::metadata::{GroupChange, GroupId, MetadataChange};
 use cluster::RaftGroup;
 use cluster::{FatalError, NodeId, ReplicaGroup};
 use serde::{Deserialize, Serialize};
@@ -250,10 +250,6 @@ impl Membership {
     fn next_group_change(&self) -> Option<GroupChange> {
         let reports = self.all_group_reports()?;
         let metadata = self.local.engine.metadata.read();
-        // Until the feature is enabled, the change could reach a node that cannot read it.
-        if !metadata.has_feature(Feature::MessageAccounting) {
-            return None;
-        }
         let (groups, roster) = (metadata.replica_groups().clone(), metadata.membership());
         if groups.in_use().is_none() {
             let count = first_count(&reports, roster.has_forgotten_nodes())?;

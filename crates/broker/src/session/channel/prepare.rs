@@ -105,8 +105,7 @@ impl Channel {
             has_trusted_history: false,
             is_disk_neutral: false,
             headers,
-            has_delivery_time: headers.has_delivery_time
-                && self.node.engine.has_delivery_time(properties),
+            has_delivery_time: headers.has_delivery_time,
             is_moved: false,
         })
     }

@@ -175,7 +175,7 @@ impl Channel {
         let how = if moved {
             Settlement::Ack
         } else {
-            Settlement::Requeue(self.node.engine.broker_cause_or(ReturnCause::NodeDown))
+            Settlement::Requeue(ReturnCause::Broker)
         };
         let mut entries = Vec::from_iter(entries.iter().copied().map(EntryId));
         if !moved && let Some(source) = self.node.context().queue(queue) {

@@ -40,7 +40,7 @@ impl Channel {
     /// The tag is unknown or already settled.
     pub fn nack(&mut self, tag: u64, multiple: bool, requeue: bool) -> Result<(), Refusal> {
         let how = if requeue && multiple && self.state.connection.claims_to_be_link {
-            Settlement::Requeue(self.node.engine.broker_cause_or(ReturnCause::Nack))
+            Settlement::Requeue(ReturnCause::Broker)
         } else if requeue {
             self.requeue_for(ReturnCause::Nack)
         } else {

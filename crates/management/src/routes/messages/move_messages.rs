@@ -14,8 +14,8 @@ use axum::extract::State;
 use axum::response::Response;
 use broker::admin::{AuditScope, MessageState, QueuedMessage};
 use broker_core::audit::Action;
-use broker_core::metadata::{Feature, QueueId, QueueRecord};
-use broker_core::{QueueName, Refusal, VhostName, moves};
+use broker_core::metadata::{QueueId, QueueRecord};
+use broker_core::{QueueName, VhostName, moves};
 use management_api::{
     MoveBatch, MoveBatchWithAddress, MoveOutcome, MoveSample, MoveTarget, MovedAddress,
 };
@@ -73,7 +73,7 @@ async fn move_messages(
     flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (request, address) = parse_request(&api, &flags, body)?;
+    let (request, address) = parse_request(&flags, body)?;
     if request.to.is_none() {
         return Err(ApiError::missing_keys(&["to"]));
     }
@@ -89,17 +89,13 @@ async fn redrive(
     flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (request, address) = parse_request(&api, &flags, body)?;
+    let (request, address) = parse_request(&flags, body)?;
     let mut operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
     operation.address = address;
     forward::run(operation, api, ListQuery::default()).await
 }
 
-fn parse_request(
-    api: &Api,
-    flags: &Flags,
-    mut body: Body,
-) -> Result<(MoveBatch, Option<MovedAddress>)> {
+fn parse_request(flags: &Flags, mut body: Body) -> Result<(MoveBatch, Option<MovedAddress>)> {
     body.0
         .insert(DRY_RUN.name.into(), flags.has(DRY_RUN).into());
     // Taken out first, because a flattened `MoveBatch` would accept unknown keys.
@@ -122,15 +118,6 @@ fn parse_request(
         return Err(ApiError::bad_request(
             "'address' applies only to a move to a queue; name one in 'to', or leave 'address' out",
         ));
-    }
-    if address == Some(MovedAddress::Queue)
-        && !api
-            .broker()
-            .metadata()
-            .has_feature(Feature::DeliveryControls)
-    {
-        let what = "the address 'queue' of a move".into();
-        return Err(Refusal::UpgradeUnfinished { what }.into());
     }
     Ok((request, address))
 }
