@@ -418,7 +418,6 @@ impl Broker {
         node.context()
             .groups
             .open(stagings.collect(), |group| node.engine.replicates(group));
-        node.engine.enable_intents_if_due();
         let owner = StoreOwner::new(node.downgrade(), commits.clone());
         node.context().storage.attach(Arc::new(owner))?;
         Ok(Self {

@@ -99,10 +99,6 @@ enum BufferedCommand {
         entry: u64,
         delivery_state: DeliveryState,
     },
-    DeliveryWatermark {
-        queue: QueueId,
-        up_to_index: u64,
-    },
     DeliveryIntent {
         queue: QueueId,
         term: u64,
@@ -173,9 +169,6 @@ impl CommandBuffer {
                     delivery_state: counted,
                 } => {
                     batch::put_returned(batch, queue.0, entry, &counted);
-                }
-                BufferedCommand::DeliveryWatermark { queue, up_to_index } => {
-                    batch::put_watermark(batch, queue.0, up_to_index);
                 }
                 BufferedCommand::DeliveryIntent {
                     queue,
@@ -553,14 +546,6 @@ impl GroupLogs {
             delivery_state: counted,
         };
         self.with_group(group, |group| group.push(command));
-    }
-
-    /// Buffers a delivery watermark: the queue's messages up to this log index may have been
-    /// delivered.
-    pub(crate) fn log_delivery_watermark(&self, group: GroupId, queue: QueueId, up_to_index: u64) {
-        self.with_group(group, |group| {
-            group.push(BufferedCommand::DeliveryWatermark { queue, up_to_index });
-        });
     }
 
     /// Buffers a delivery intent that is valid only in this term. Returns its sequence number.

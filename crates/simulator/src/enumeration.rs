@@ -15,7 +15,6 @@ const PERIODIC: &[&str] = &[
     "LeaseGrant",
     "LatencyProbe",
     "LatencyReport",
-    "ClockReport",
     "Clocks",
     "SessionStatus",
     "ExtendedQueueStats",

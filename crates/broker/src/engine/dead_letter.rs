@@ -47,7 +47,6 @@ use std::sync::Arc;
 use amqp::{Properties, Table};
 use broker_core::ExchangeName;
 use broker_core::dead_letter::{self, Death, DeathReason, inherited};
-use broker_core::metadata::Feature;
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::settings::DeliveryLimitCycles;
@@ -281,14 +280,8 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     let mut progress = job.progress.clone();
     route.send_replies_once(engine, &message, &mut progress);
     let count = letter.meta.delivery_count;
-    // A leader of release 0.4.0 would not add the inherited count to `x-delivery-count`.
-    let may_inherit = count > 0
-        && engine
-            .metadata
-            .read()
-            .has_feature(Feature::DeliveryControls);
     let starts_afresh = |to: &Queue| {
-        may_inherit && inherited::starts_afresh(&letter.headers, to.name.as_str(), to.kind)
+        count > 0 && inherited::starts_afresh(&letter.headers, to.name.as_str(), to.kind)
     };
     let is_fresh = |part: &Route| part.queues().any(|to| starts_afresh(to));
     let with_count = is_fresh(&route)

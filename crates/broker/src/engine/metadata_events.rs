@@ -112,7 +112,6 @@ impl Engine {
                     self.context.firehose.update(&self.metadata.read());
                 }
                 MetadataEvent::VhostDeleted { vhost } => self.forget_vhost(vhost),
-                MetadataEvent::DefaultsChanged => self.enable_intents_if_due(),
                 _ => {}
             }
         }

@@ -2,10 +2,9 @@
 //! are forwarded if another node leads the queue.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use broker_core::metadata::{Feature, GroupId, QueueId};
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
 use broker_core::settings::QueueSettings;
 use storage::StorageError;
@@ -227,25 +226,8 @@ impl Engine {
         let _ = tokio::time::timeout(LAST_INTENTS_WAIT_MAX, commits).await;
     }
 
-    /// Switches from delivery watermarks to intents once all nodes know them.
-    pub(crate) fn enable_intents_if_due(&self) {
-        let context = &self.context;
-        if context.logs_intents.load(Ordering::Relaxed)
-            || !self.metadata.read().has_feature(Feature::DeliveryControls)
-        {
-            return;
-        }
-        context.logs_intents.store(true, Ordering::Relaxed);
-        context.over_all_queues(|| {
-            for queue in context.all_queues() {
-                queue.replace_watermark(context);
-            }
-        });
-    }
-
     /// Runs the periodic check of the queues that log their deliveries or wait for the log.
     pub(crate) fn check_delivery_records(&self) {
-        self.enable_intents_if_due();
         let listed = std::mem::take(&mut *self.context.queues_to_check.lock());
         for queue in listed.into_iter().filter_map(|id| self.context.queue(id)) {
             self.with_queue(&queue, |deferred| {

@@ -374,7 +374,8 @@ pub(crate) fn put_returned(out: &mut Vec<u8>, queue: u64, entry: u64, counted: &
 }
 
 /// Appends a delivery watermark: the queue's messages up to this log index may have been delivered.
-/// An index of 0 clears the earlier watermarks. It stands in for an intent beside release 0.4.0.
+/// An index of 0 clears the earlier watermarks. Only earlier releases log one.
+#[cfg(any(test, fuzzing))]
 pub(crate) fn put_watermark(out: &mut Vec<u8>, queue: u64, up_to_index: u64) {
     out.push(WATERMARK);
     out.extend_from_slice(&queue.to_le_bytes());

@@ -92,8 +92,6 @@ pub(crate) struct QueueContext {
     pub(crate) runtime: Option<Handle>,
     pub(super) weak_context: Weak<Self>,
     is_starting: AtomicBool,
-    /// Whether all nodes know delivery intents. Until then, watermarks are logged for them.
-    pub(crate) logs_intents: AtomicBool,
     /// Whether the node has begun to withdraw its delivery intents and to close its journal.
     pub(crate) is_stopping: AtomicBool,
     /// The queues of a standalone node whose settings the replay has changed. They are enforced
@@ -151,7 +149,6 @@ impl QueueContext {
             data_dir,
             runtime: Handle::try_current().ok(),
             weak_context: weak_context.clone(),
-            logs_intents: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             is_starting: AtomicBool::new(peers.is_some()),
             unenforced_queues: Mutex::default(),

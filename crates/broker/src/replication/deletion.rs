@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::metadata::{EpochChange, Feature, MetadataChange, QueueDeleteReason, QueueId};
+use broker_core::metadata::{EpochChange, MetadataChange, QueueDeleteReason, QueueId};
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
@@ -130,13 +130,11 @@ impl Deletions {
         state.postponed.insert(queue.id, why);
     }
 
-    /// Makes void what an earlier leader of these queues has decided about their expiry, or about their pruning
-    /// without a seal.
+    /// Makes void what an earlier leader of these queues has decided about their expiry.
     pub(super) fn void_earlier_expiries(&self, queues: &[Arc<Queue>]) {
-        let metadata = self.local.engine.metadata.read();
-        let may_be_pruned =
-            metadata.file_sequence() > 0 && !metadata.has_feature(Feature::DeliveryControls);
-        drop(metadata);
+        // While this node waits at its start, one of release 0.5.0 may prune queues without a seal.
+        let may_be_pruned = self.local.context().is_starting()
+            && self.local.engine.metadata.read().file_sequence() > 0;
         if queues
             .iter()
             .any(|queue| may_be_pruned || queue.can_expire())

@@ -487,7 +487,8 @@ pub(super) enum Wire {
     },
     /// Whether the sender runs shovels and federation links.
     RunsLinks(bool),
-    /// The sender's system time when it answered the `LatencyProbe` with this `sent_ms`.
+    /// Like `Clocks`, with only the system time. A node of release 0.5.0 sends it while its metadata
+    /// is below the floor.
     ClockReport {
         sent_ms: u64,
         now_ms: u64,
@@ -537,7 +538,7 @@ pub(super) enum Wire {
     },
     /// The nodes in the sender's metadata.
     NodeList(NodeList),
-    /// Replaces `ClockReport` once all nodes run 0.5.0.
+    /// The sender's clocks when it answered the `LatencyProbe` with this `sent_ms`.
     Clocks {
         sent_ms: u64,
         readings: ClockReadings,

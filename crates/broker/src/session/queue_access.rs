@@ -278,7 +278,7 @@ impl Node {
         deletion: QueueDeletion,
     ) -> Result<(), Refusal> {
         self.check_stream_deletion(queue, &deletion).await?;
-        let needs_seal = deletion.if_empty && self.knows_seals();
+        let needs_seal = deletion.if_empty;
         let delete = async |round| {
             let change = MetadataChange::DeleteQueue(QueueDeletion { round, ..deletion });
             self.apply(&change).await.map(drop)
@@ -346,7 +346,7 @@ impl Node {
 
     /// Returns a queue's ready messages and consumers, or `None` if it is gone. If there are
     /// conditions and they hold, the queue accepts nothing that would break them.
-    pub(crate) async fn prepare_deletion(
+    async fn prepare_deletion(
         &self,
         queue: &Queue,
         (unused, empty): (bool, bool),
@@ -365,7 +365,7 @@ impl Node {
     }
 
     /// Reopens a queue whose conditional deletion has not taken place.
-    pub(crate) fn cancel_deletion(&self, queue: &Queue) {
+    fn cancel_deletion(&self, queue: &Queue) {
         match &self.replication {
             Some(replication) => replication.queue_calls.cancel_deletion(queue),
             None => queue.cancel_deletion(),

@@ -8,7 +8,7 @@
 //! and because a transient delayed exchange has no log of its own.
 
 use broker_core::Refusal;
-use broker_core::metadata::{EpochChange, Feature, MetadataChange, QueueId};
+use broker_core::metadata::{EpochChange, MetadataChange, QueueId};
 
 use super::node::Node;
 
@@ -28,14 +28,6 @@ impl Drop for OpenSeal<'_> {
 }
 
 impl Node {
-    /// Returns false while the cluster has a node of release 0.4.0.
-    pub(crate) fn knows_seals(&self) -> bool {
-        self.engine
-            .metadata
-            .read()
-            .has_feature(Feature::DeliveryControls)
-    }
-
     /// Calls `delete` with a round, if these queues are empty and stay so during it. Otherwise returns `None`.
     pub(crate) async fn with_seal<T>(
         &self,
@@ -65,7 +57,7 @@ impl Node {
     }
 
     /// Unlike `if-empty` of a classic queue, this counts unacknowledged messages and dead letters too.
-    pub(crate) async fn are_empty(&self, queues: &[QueueId]) -> bool {
+    async fn are_empty(&self, queues: &[QueueId]) -> bool {
         let counts = self.current_queue_counts(queues).await;
         queues
             .iter()

@@ -107,12 +107,11 @@ struct ProbeReply {
     members: BTreeSet<u64>,
     /// The incarnations with which the group was initialized, as far as the sender knows.
     incarnations: BTreeMap<u64, u64>,
-    /// `None` from release 0.4.0.
-    standing: Option<Standing>,
+    standing: Standing,
 }
 
-/// The end of a probe reply, which earlier releases ignore.
-#[derive(Clone, Serialize, Deserialize)]
+/// The part of a probe reply that says what its sender knows of elections.
+#[derive(Clone, Default, Serialize, Deserialize)]
 struct Standing {
     /// Whether the sender remembers all its votes.
     may_vote: bool,
@@ -127,7 +126,7 @@ struct Standing {
 fn is_confirmed_by_majority(replies: &[ProbeReply], vote: Vote) -> bool {
     let standing_of = |node: u64| {
         let reply = replies.iter().find(|reply| reply.from.0 == node)?;
-        reply.standing.as_ref()
+        Some(&reply.standing)
     };
     let has_majority = |voters: &BTreeSet<u64>| {
         let intact = voters.iter().filter_map(|node| standing_of(*node));
@@ -535,15 +534,15 @@ impl Bootstrap {
         let calls = nodes.map(|from| async move {
             let call = self.replica.call(from, LinkFrameKind::Probe, body);
             let reply = timeout(PROBE_TIMEOUT, call).await.ok()?.ok()?;
-            let ((summary, info, members, incarnations), rest) =
-                postcard::take_from_bytes(&reply).ok()?;
+            let (summary, info, members, incarnations, standing) =
+                postcard::from_bytes(&reply).ok()?;
             Some(ProbeReply {
                 from,
                 log: summary,
                 info,
                 members,
                 incarnations,
-                standing: postcard::from_bytes(rest).ok(),
+                standing,
             })
         });
         let replies = futures::future::join_all(calls).await;
@@ -637,12 +636,7 @@ impl Bootstrap {
             return false;
         }
         let replies = self.probe(asked.into_iter(), &[]).await;
-        let has_just_started = |reply: &ProbeReply| {
-            reply
-                .standing
-                .as_ref()
-                .is_some_and(|standing| !standing.has_had_leader)
-        };
+        let has_just_started = |reply: &ProbeReply| !reply.standing.has_had_leader;
         (replies.len() + 1) * 2 > members.len() && replies.iter().all(has_just_started)
     }
 
@@ -821,7 +815,7 @@ mod tests {
             info: IncarnationInfo::default(),
             incarnations: BTreeMap::new(),
             members: members.iter().copied().collect(),
-            standing: None,
+            standing: Standing::default(),
         };
         let with =
             |other| all_members_replied(&[reply_from(1, &[1, 3, 4]), other], NodeId(4), false);
@@ -855,14 +849,14 @@ mod tests {
             info: IncarnationInfo::default(),
             members: BTreeSet::new(),
             incarnations: BTreeMap::new(),
-            standing: Some(Standing {
+            standing: Standing {
                 has_had_leader: true,
                 may_vote,
                 voter_sets: sets
                     .iter()
                     .map(|set| set.iter().copied().collect())
                     .collect(),
-            }),
+            },
         };
         let five: &[&[u64]] = &[&[1, 2, 3, 4, 5]];
         let with_third = |third| {
@@ -878,10 +872,6 @@ mod tests {
         );
         assert!(!with_third(reply(3, 3, false, five)), "it is behind too");
         assert!(!with_third(reply(6, 3, true, five)), "it is no voter");
-        assert!(!with_third(ProbeReply {
-            standing: None,
-            ..reply(3, 3, true, five)
-        }));
         assert!(
             !is_confirmed_by_majority(&[2, 3, 4].map(|from| reply(from, 3, true, five)), vote),
             "the leader has not replied"

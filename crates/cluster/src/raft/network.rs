@@ -161,7 +161,6 @@ impl MemberClient {
             .links
             .register_call(self.to)
             .map_err(unreachable)?;
-        // Release 0.4.0 ignores what follows the piece.
         let history = self
             .replica
             .log

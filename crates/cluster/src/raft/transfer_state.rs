@@ -96,7 +96,7 @@ pub(super) fn write_timeout_now(term: u64) -> Result<Vec<u8>, FormatError> {
     Ok(postcard::to_vec(&term)?)
 }
 
-/// Decodes `TimeoutNow`, and returns the permit's term. Release 0.4.0 appends a flag, which is ignored.
+/// Decodes `TimeoutNow`, and returns the permit's term.
 pub(super) fn read_timeout_now(body: &[u8]) -> Result<u64, FormatError> {
     Ok(postcard::from_bytes(body)?)
 }
@@ -126,7 +126,6 @@ mod tests {
     #[test]
     fn timeout_now_needs_only_its_term() {
         assert_eq!(write_timeout_now(4), Ok(vec![4]));
-        assert_eq!(read_timeout_now(&[4, 1]), Ok(4));
         assert_eq!(read_timeout_now(&[4]), Ok(4));
         assert!(read_timeout_now(&[]).is_err());
     }

@@ -108,8 +108,8 @@ pub(super) fn run_if_diverged(
 }
 
 const OBSTACLE: &str = "the history of this node has diverged from that of its cluster; it keeps all its \
-    files, and waits to compare them with the other nodes. Start those, and upgrade any that run release \
-    0.4.0. To keep this node's history instead, stop them and start it with `--forget-others ACCEPT-LOSS`";
+    files, and waits to compare them with the other nodes. Start those. To keep this node's history \
+    instead, stop them and start it with `--forget-others ACCEPT-LOSS`";
 
 fn write_error(dir: &DataDir, source: io::Error) -> OpenError {
     let (doing, path) = (IoOperation::Other("roll back"), dir.join(""));

@@ -44,17 +44,6 @@ const KEPT_FOR: Millis = Millis(300);
 /// `delivered` is compacted when it exceeds twice its last compacted length by this number.
 const UNCOMPACTED_MAX: usize = 256;
 
-/// How the commit of an intent is recognised.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Receipt {
-    Sequence(u64),
-    /// It was logged as a watermark with this index, which covers the ids below `end`.
-    Watermark {
-        index: u64,
-        end: EntryId,
-    },
-}
-
 /// How far an intent reaches beyond the deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
@@ -83,7 +72,8 @@ impl Reach {
 
 struct StagedIntent {
     intent: DeliveryIntent,
-    receipt: Receipt,
+    /// The number by which its commit is recognised.
+    sequence: u64,
     /// At most so many messages were covered before their delivery, including the arrivals so far.
     covered: u64,
     /// `Intents::deliveries` when it was staged.
@@ -91,17 +81,6 @@ struct StagedIntent {
     /// When it was staged, and later when it was committed.
     since: Timestamp,
     is_flushed: bool,
-}
-
-impl StagedIntent {
-    #[inline]
-    fn range_of(&self, id: EntryId) -> Option<Range<EntryId>> {
-        let range = self.intent.range_of(id)?;
-        match self.receipt {
-            Receipt::Sequence(_) => Some(range),
-            Receipt::Watermark { end, .. } => (id < end).then(|| range.start..range.end.min(end)),
-        }
-    }
 }
 
 /// A leader's intents for one queue.
@@ -114,7 +93,7 @@ pub(in crate::queue) struct Intents {
     staged: VecDeque<StagedIntent>,
     has_committed: bool,
     /// Whether the log covers more than `delivered` and the intents of this leader.
-    pub(super) is_outdated: bool,
+    is_outdated: bool,
     /// The message that a client is waiting for, because it is not covered.
     awaited: Option<EntryId>,
     /// Whether clients have waited since the last commit.
@@ -172,7 +151,7 @@ impl Intents {
     pub(super) fn deliverable(&self, id: EntryId) -> Option<Range<EntryId>> {
         let all = self.has_committed.then_some(EntryId(0)..LAST_ID)?;
         self.staged.iter().try_fold(all, |common, staged| {
-            let own = staged.range_of(id)?;
+            let own = staged.intent.range_of(id)?;
             Some(common.start.max(own.start)..common.end.min(own.end))
         })
     }
@@ -188,7 +167,7 @@ impl Intents {
 
     fn newest_covers(&self, id: EntryId) -> bool {
         let newest = self.staged.back();
-        newest.is_some_and(|newest| newest.range_of(id).is_some())
+        newest.is_some_and(|newest| newest.intent.range_of(id).is_some())
     }
 
     /// Returns about how many more messages the newest intent allows.
@@ -370,14 +349,14 @@ impl Intents {
             .shrink_to(2 * self.compacted_len + UNCOMPACTED_MAX);
     }
 
-    /// Builds an intent, and has `log` log it. The messages that it lacks are no longer deliverable.
-    /// Every removal must have been logged before.
+    /// Builds an intent, and has `log` log it and return its sequence number. The messages that it lacks
+    /// are no longer deliverable. Every removal must have been logged before.
     pub(super) fn stage(
         &mut self,
         now: Timestamp,
         machine: &Machine,
         reach: Reach,
-        log: impl FnOnce(&DeliveryIntent) -> Receipt,
+        log: impl FnOnce(&DeliveryIntent) -> u64,
     ) {
         self.compact_delivered(machine);
         self.delivered.shrink_to(2 * self.compacted_len);
@@ -407,7 +386,7 @@ impl Intents {
         (self.renew_at, self.is_outdated) = (reach.messages() / 2, false);
         self.staged.reserve_exact(1);
         self.staged.push_back(StagedIntent {
-            receipt: log(&intent),
+            sequence: log(&intent),
             intent,
             covered,
             deliveries: self.deliveries,
@@ -417,9 +396,9 @@ impl Intents {
     }
 
     /// Handles the commit of an intent. The ones before it are replaced, even if they were lost.
-    pub(super) fn on_committed(&mut self, now: Timestamp, is_own: impl Fn(Receipt) -> bool) {
+    pub(super) fn on_committed(&mut self, now: Timestamp, sequence: u64) {
         let mut uncommitted = self.staged.iter().skip(usize::from(self.has_committed));
-        let Some(at) = uncommitted.position(|staged| is_own(staged.receipt)) else {
+        let Some(at) = uncommitted.position(|staged| staged.sequence == sequence) else {
             return;
         };
         self.staged.drain(..at + usize::from(self.has_committed));

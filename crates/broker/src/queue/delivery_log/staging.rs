@@ -1,14 +1,12 @@
 //! Logs the delivery intents that `intents` asks for, and tells the state machine what they cover.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use broker_core::Timestamp;
 use broker_core::metadata::GroupId;
 use broker_core::queue::EntryId;
 
-use super::intents::{Reach, Receipt};
-use super::watermark;
+use super::intents::Reach;
 use crate::base::clock;
 use crate::format::delivery_intent::DeliveryIntent;
 use crate::queue::context::QueueContext;
@@ -18,6 +16,7 @@ use crate::queue::{Deferred, Queue, QueueState};
 pub(crate) enum CommittedIntent {
     /// An intent, with its sequence number.
     Exact(u64, DeliveryIntent),
+    /// What an earlier release has logged instead.
     Watermark(u64),
 }
 
@@ -137,19 +136,15 @@ impl Queue {
         }
     }
 
-    /// Returns the queue's group, and if that is replicated, its term and the end of its log.
-    fn log_position(&self, context: &QueueContext) -> Option<(GroupId, u64, u64)> {
+    /// Returns the queue's group, and if that is replicated, its term.
+    fn log_position(&self, context: &QueueContext) -> Option<(GroupId, u64)> {
         let group = self.driver.group()?;
         let status = self
             .driver
             .is_replicated()
             .then(|| context.groups.status(group));
-        let (term, last_index) = status
-            .flatten()
-            .map_or((0, 0), |own| (own.term, own.last_index));
-        context
-            .leads(self.driver)
-            .then_some((group, term, last_index))
+        let term = status.flatten().map_or(0, |own| own.term);
+        context.leads(self.driver).then_some((group, term))
     }
 
     fn log_intent(
@@ -158,25 +153,17 @@ impl Queue {
         now: Timestamp,
         state: &mut QueueState,
         reach: Reach,
-        position: Option<(GroupId, u64, u64)>,
+        position: Option<(GroupId, u64)>,
     ) {
-        let Some((group, term, last_index)) = position else {
+        // A starting node delivers nothing, and its log may still reach a node that knows no intents.
+        let Some((group, term)) = position.filter(|_| !context.is_starting()) else {
             return;
         };
         debug_assert!(state.scratch.effects().is_empty(), "its turn has not ended");
         self.log_removals(context, state);
         let log = |intent: &DeliveryIntent| {
             let groups = &context.groups;
-            if context.logs_intents.load(Ordering::Relaxed) {
-                return Receipt::Sequence(groups.log_delivery_intent(
-                    group,
-                    (self.id, term),
-                    intent.clone(),
-                ));
-            }
-            let (index, receipt) = watermark::of_intent(intent, self.driver, last_index);
-            groups.log_delivery_watermark(group, self.id, index);
-            receipt
+            groups.log_delivery_intent(group, (self.id, term), intent.clone())
         };
         state
             .delivery_log
@@ -199,16 +186,6 @@ impl Queue {
         }
     }
 
-    /// Has a watermark that this leader has logged replaced by an intent.
-    pub(crate) fn replace_watermark(&self, context: &QueueContext) {
-        self.with_state_unloaded(|state| {
-            if let Some(intents) = state.delivery_log.intents_mut() {
-                intents.is_outdated = true;
-                self.list_for_check(context, state);
-            }
-        });
-    }
-
     /// Records a committed intent, and dispatches the messages that it covers.
     pub(crate) fn on_intent_committed(
         self: &Arc<Self>,
@@ -216,22 +193,14 @@ impl Queue {
         committed: CommittedIntent,
         deferred: &mut Deferred,
     ) {
-        self.with_state_unloaded(|state| {
-            if let Some(intents) = state.delivery_log.intents_mut() {
-                intents.on_committed(clock::now(), |receipt| match (receipt, &committed) {
-                    (Receipt::Sequence(own), CommittedIntent::Exact(sequence, _)) => {
-                        own == *sequence
-                    }
-                    (Receipt::Watermark { index, .. }, CommittedIntent::Watermark(logged)) => {
-                        index == *logged
-                    }
-                    _ => false,
-                });
+        self.with_state_unloaded(|state| match committed {
+            CommittedIntent::Exact(sequence, intent) => {
+                if let Some(intents) = state.delivery_log.intents_mut() {
+                    intents.on_committed(clock::now(), sequence);
+                }
+                state.checkpoint.set_intent(intent);
             }
-            match committed {
-                CommittedIntent::Exact(_, intent) => state.checkpoint.set_intent(intent),
-                CommittedIntent::Watermark(index) => state.checkpoint.restore_watermark(index),
-            }
+            CommittedIntent::Watermark(index) => state.checkpoint.restore_watermark(index),
         });
         self.with_machine(context, deferred, |_, _, _| {});
         // The length limits have spared messages for consumers that may have left since.

@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::Location;
 
-use super::intents::{Reach, Receipt};
+use super::intents::Reach;
 use crate::client::flow::{FlowControl, FlowOptions};
 use crate::format::delivery_intent::DeliveryIntent;
 use crate::format::ids::entry_id;
@@ -134,7 +134,7 @@ impl Model {
             self.sequence += 1;
             self.staged
                 .push_back(Command::Intent(self.sequence, intent.clone()));
-            Receipt::Sequence(self.sequence)
+            self.sequence
         });
         state.hold_back_all();
     }
@@ -196,7 +196,7 @@ impl Model {
             Some(Command::Intent(sequence, intent)) => {
                 self.committed = intent;
                 let intents = state.delivery_log.intents_or_default();
-                intents.on_committed(self.now, |own| own == Receipt::Sequence(sequence));
+                intents.on_committed(self.now, sequence);
                 self.run(state);
             }
             Some(Command::Remove(id)) => assert!(self.live.remove(&id).is_some()),

@@ -11,7 +11,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use broker_core::metadata::Feature;
 use cluster::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -122,24 +121,17 @@ impl ClockMonitor {
     /// Answers a latency probe.
     pub(super) fn on_probe(&self, host: &impl Host, from: NodeId, sent_ms: u64) {
         let system_ms = platform::clock::system_ms();
-        let reply = if has_broker_time(host) {
-            let state = self.0.lock();
-            let readings = ClockReadings {
-                system_ms,
-                time_ms: clock::now().0,
-                is_established: state.is_established,
-            };
-            Wire::Clocks { sent_ms, readings }
-        } else {
-            Wire::ClockReport {
-                sent_ms,
-                now_ms: system_ms,
-            }
+        let state = self.0.lock();
+        let readings = ClockReadings {
+            system_ms,
+            time_ms: clock::now().0,
+            is_established: state.is_established,
         };
-        send_urgent(host.links(), from, &reply);
+        drop(state);
+        send_urgent(host.links(), from, &Wire::Clocks { sent_ms, readings });
     }
 
-    /// Handles the answer of a node that tells only its system time. Release 0.4.0 has no other.
+    /// Handles a `Wire::ClockReport`, which tells only the system time.
     pub(super) fn on_system_time(
         &self,
         host: &impl Host,
@@ -147,17 +139,7 @@ impl ClockMonitor {
         system_ms: u64,
         round_trip_ms: u64,
     ) {
-        let is_broker_time = !has_broker_time(host);
-        self.record(
-            host,
-            from,
-            round_trip_ms,
-            (
-                system_ms,
-                is_broker_time.then_some(system_ms),
-                is_broker_time,
-            ),
-        );
+        self.record(host, from, round_trip_ms, (system_ms, None, false));
     }
 
     pub(super) fn on_readings(
@@ -205,14 +187,6 @@ impl ClockMonitor {
         drop(state);
         self.tick(host);
     }
-}
-
-/// Returns whether all nodes keep a broker time beside their system time.
-fn has_broker_time(host: &impl Host) -> bool {
-    host.engine()
-        .metadata
-        .read()
-        .has_feature(Feature::DeliveryControls)
 }
 
 /// Converts a peer's time, which it read at some point of a round trip that ended at `now_ms`.

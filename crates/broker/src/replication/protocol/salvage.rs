@@ -29,7 +29,6 @@ pub(crate) enum SalvageCall {
         segment: u32,
         ids: BTreeSet<u64>,
     },
-    /// Release 0.4.0 does not answer this.
     Histories,
 }
 

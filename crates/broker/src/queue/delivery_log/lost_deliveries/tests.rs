@@ -85,7 +85,7 @@ fn every_client_waits_until_the_first_intent_is_committed() {
     let queue = queue(&context, QueueSettings::default(), 1);
     let prepare = || queue.prepare_deliveries(&context, 1, &mut Deferred::default());
     assert_eq!([prepare(), prepare()], [Some(GroupId(1)); 2]);
-    let committed = CommittedIntent::Watermark(1);
+    let committed = CommittedIntent::Exact(0, Default::default());
     queue.on_intent_committed(&context, committed, &mut Deferred::default());
     assert_eq!(prepare(), None);
 }
