@@ -7,6 +7,7 @@ mod crates;
 mod features;
 mod lexer;
 mod modules;
+mod old_rules;
 mod source;
 
 use std::fs;
@@ -42,7 +43,7 @@ const MODULE_ORDERS: &[(&str, &str)] = &[
     (
         "broker",
         "fuzz admin broker lifecycle options session replication engine queue stream log client \
-         metadata resources stats format base",
+         metadata resources stats format migrate base",
     ),
     (
         "cluster",

@@ -14,9 +14,7 @@ use amqp::{Table, Value};
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
 
 use crate::names::{QueueName, VhostName};
-use crate::policy::{
-    GROUP_MAX_LENGTH, first_work_argument, ineffective_work_arguments, invalid_own_argument,
-};
+use crate::policy::{first_work_argument, invalid_own_argument};
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
 use crate::setting_table::{Check, SETTINGS, Setting, Values};
@@ -224,45 +222,20 @@ pub(crate) fn check_queue_arguments(
     }
 }
 
-/// Checks the work queue arguments of a new queue. `is_strict` is for a declaration that was logged
-/// under the rules of release 0.3.0, which refused every argument without effect.
+/// Checks the work queue arguments of a new queue.
 ///
 /// # Errors
-/// `InvalidArgument`, and `UnsupportedArgument` for a stream.
+/// `InvalidArgument`.
 pub(crate) fn check_work_queue_arguments(
-    kind: QueueKind,
     arguments: &Table,
     queue: &QueueName,
     vhost: &VhostName,
-    is_strict: bool,
 ) -> Result<()> {
-    let known = is_strict.then(|| as_release_0_3_0_reads(arguments));
-    let arguments = known.as_ref().unwrap_or(arguments);
-    let invalid = match first_work_argument(arguments) {
-        None => None,
-        Some(_) if !is_strict => invalid_own_argument(arguments),
-        Some(name) if kind == QueueKind::Stream => {
-            return Err(unsupported_argument(&name, kind, queue, vhost));
-        }
-        Some(_) => ineffective_work_arguments(arguments, None)
-            .into_iter()
-            .next(),
-    };
+    let invalid = first_work_argument(arguments).and_then(|_| invalid_own_argument(arguments));
     invalid.map_or(Ok(()), |(name, why)| {
         let why = ArgumentError::Explained(why.into());
         Err(invalid_argument(&name, why, queue, vhost))
     })
-}
-
-/// Removes the argument that release 0.3.0 does not know, and invalidates the value that it refuses.
-fn as_release_0_3_0_reads(arguments: &Table) -> Table {
-    const KEEP: &str = "x-deduplication-keep";
-    let mut known = arguments.clone();
-    known.remove(GROUP_MAX_LENGTH);
-    if known.get(KEEP).and_then(Value::as_str) == Some("update") {
-        known.insert(KEEP, Value::Void);
-    }
-    known
 }
 
 /// Checks the ranges that have their own error texts.
@@ -292,18 +265,6 @@ pub(crate) fn compared_arguments(kind: QueueKind) -> impl Iterator<Item = &'stat
             .filter(move |key| (kind == QueueKind::Quorum && *key == MESSAGE_TTL) == is_late)
     };
     keys(false).chain(keys(true))
-}
-
-/// Returns the argument, if any, because of which release 0.1.0 refused a new queue that is valid
-/// now. A replay of that release's log must refuse the queue again.
-pub fn refused_by_first_release(arguments: &Table) -> Option<&'static str> {
-    let key = arguments.get(DEAD_LETTER_ROUTING_KEY);
-    if key.is_some_and(|key| key.as_str().is_none()) {
-        return Some(DEAD_LETTER_ROUTING_KEY);
-    }
-    arguments
-        .contains_key(QUEUE_MASTER_LOCATOR)
-        .then_some(QUEUE_MASTER_LOCATOR)
 }
 
 /// Returns the leader locator argument. The newer name takes precedence.

@@ -12,13 +12,13 @@
 //! [`MetadataEvent`]s, on which the broker acts, for example by starting a queue or closing the
 //! connections of a deleted user.
 //!
-//! [`Metadata::snapshot`] and [`Metadata::restore`] convert to and from the stored form.
+//! [`Metadata::snapshot`] and [`Metadata::restore`] convert to and from the stored form. `migrate` has
+//! the rules of earlier releases, which only a replay needs.
 
 mod apply;
 mod binding;
 mod change;
 mod default_dead_letters;
-mod earlier_shovels;
 mod epochs;
 mod event;
 mod event_exchange;
@@ -32,6 +32,7 @@ mod group_recovery;
 mod groups;
 mod initial;
 mod limits;
+mod migrate;
 mod nodes;
 mod object_usage;
 mod parameter;
@@ -45,7 +46,6 @@ mod queues_by_name;
 mod reconfigure;
 mod record;
 mod resize;
-mod rule_upgrade;
 mod size_limits;
 mod snapshot;
 mod user;
@@ -62,7 +62,6 @@ use serde::{Deserialize, Serialize};
 pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
-pub(crate) use earlier_shovels::has_changed_default;
 pub use epochs::{Epoch, EpochChange};
 pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
@@ -77,6 +76,7 @@ pub use group_recovery::{GroupRecovery, RecoveryStep};
 pub use groups::{GROUPS_MAX, GroupChange, ReplicaGroups};
 pub use initial::initial_changes;
 pub use limits::{BYTE_LIMITS, TenantCounts, USER_LIMITS, VHOST_LIMITS};
+pub(crate) use migrate::has_changed_default;
 pub use nodes::ClusterMembership;
 pub use pattern_cost::{NewPatterns, SLOW_NAMES_MAX};
 pub use queue_arguments::EARLIER_ARGUMENTS_MAX;
@@ -96,7 +96,7 @@ pub use zones::NodeLocation;
 pub use crate::ids::{ConnectionId, GroupId, NodeId, QueueId};
 
 use self::group_demand::QueuesByGroup;
-use self::rule_upgrade::UpgradedRules;
+use self::migrate::UpgradedRules;
 use crate::dead_letter::DefaultQueueLimits;
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy_value::PolicyValue;
@@ -205,14 +205,7 @@ impl Default for DefaultQueueSettings {
 
 impl DefaultQueueSettings {
     fn of(configured: &ClusterDefaults, features: &BTreeSet<Feature>) -> Self {
-        let mut defaults = configured.quorum;
-        let is_upgraded = features.contains(&Feature::MessageAccounting);
-        defaults.default_dead_letter_queue &= is_upgraded;
-        defaults.classic_queues_ignore_timeout &= is_upgraded;
-        defaults.classic_queues_ignore_retry &= features.contains(&Feature::CompatibleDeclarations);
-        if !features.contains(&Feature::DeliveryControls) {
-            (defaults.default_prefetch, defaults.max_prefetch) = (None, None);
-        }
+        let defaults = migrate::defaults_in_effect(configured.quorum, features);
         let of_kind = |kind| Arc::new(QueueSettings::of_kind(kind, &defaults));
         Self {
             classic: of_kind(QueueKind::Classic),
@@ -224,7 +217,7 @@ impl DefaultQueueSettings {
 
 impl Metadata {
     /// Creates metadata without vhosts and users. Every log is replayed onto this value, so it has
-    /// the rules of release 0.1.0 until [`MetadataChange::UpgradeRules`] is applied.
+    /// the rules of release 0.1.0. [`Metadata::upgraded`] gives it the current ones.
     pub fn new(defaults: ClusterDefaults) -> Self {
         Self {
             defaults,

@@ -27,12 +27,12 @@ pub use explain::{IgnoredValue, IgnoredValueReason, PassedOver, PassedOverReason
 pub use overrides::override_name;
 pub(crate) use reselection::{PolicyNames, Reselection};
 pub(crate) use resolver::{
-    DefaultsPrecedence, SettingsInputs, effective_settings, merge_definitions,
+    DefaultsPrecedence, Deviations, SettingsInputs, effective_settings, merge_definitions,
 };
 pub use resolver::{EffectiveDefinition, EffectiveSettings, SettingSource};
 pub(crate) use work_keys::{
-    GROUP_MAX_LENGTH, QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments,
-    invalid_own_argument, work_argument_names,
+    QPID_GROUP_HEADER, first_work_argument, ineffective_work_arguments, invalid_own_argument,
+    work_argument_names,
 };
 
 use crate::names::VhostName;

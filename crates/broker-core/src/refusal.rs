@@ -302,7 +302,7 @@ pub enum Refusal {
     /// `basic.recover` without requeue.
     #[error("requeue=false")]
     RecoverWithoutRequeue,
-    /// A logged change lacks the revision that it needs, because an earlier release proposed it.
+    /// A change needs a feature that the cluster has not enabled, or an earlier release logged and refused it.
     #[error(
         "{what} is not accepted until all nodes of the cluster are upgraded; finish the upgrade"
     )]

@@ -31,6 +31,7 @@
 //! | `resources` | Memory, disk space and alarms |
 //! | `stats` | Counters and events |
 //! | `format` | Encodings of batches, messages and checkpoints |
+//! | `migrate` | The stored forms of earlier releases |
 //! | `base` | Clock, errors, limits and other utilities |
 //!
 //! The state of a node is layered in the same way. `QueueContext` has the services that queues
@@ -49,6 +50,7 @@ pub mod fuzz;
 mod lifecycle;
 mod log;
 mod metadata;
+mod migrate;
 mod options;
 mod queue;
 mod replication;

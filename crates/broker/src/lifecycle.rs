@@ -22,4 +22,3 @@ pub(crate) mod restore;
 pub(crate) mod scrub;
 pub(crate) mod startup;
 mod stored_state;
-mod unfinished_refetch;

@@ -8,14 +8,15 @@
 
 mod json;
 mod proposal;
-mod revision;
+#[cfg(test)]
+mod replay_tests;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use broker_core::audit::Actor;
-use broker_core::metadata::{Metadata, MetadataChange, MetadataOutcome, MetadataSnapshot};
+use broker_core::metadata::{Feature, Metadata, MetadataChange, MetadataOutcome, MetadataSnapshot};
 use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
 use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
@@ -24,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 
 use self::proposal::{AttemptEvent, MetadataProposer};
 use crate::base::error::OpenError;
+use crate::migrate::revision;
 
 pub use broker_core::metadata::FILE_REVISIONS_PREFIX;
 
@@ -195,7 +197,8 @@ impl MetadataStore {
             return receiver;
         };
 
-        let revision = revision::for_change(change);
+        let revision =
+            revision::for_change(change, || self.read().has_feature(Feature::SafeDefaults));
         let limit = self.entry_bytes_max.load(Ordering::Relaxed);
         match json::write_change(change, author, revision) {
             Ok(bytes) if bytes.len() as u64 + CHANGE_HEADER_BYTES_MAX > limit => {

@@ -26,6 +26,7 @@
 //! | `replay`, `log` | The log in memory and in the journal, and its recovery |
 //! | `history`, `terms` | Telling two histories of a group apart |
 //! | `control`, `encoding`, `types`, `spool` | openraft's types, and their bytes in frames and control records |
+//! | `migrate` | The control records of earlier releases |
 //!
 //! openraft numbers entries from 0. State machines and the journal number them from 1, which is
 //! called the *machine index*.
@@ -59,6 +60,7 @@ mod lease;
 mod log;
 mod log_retention;
 mod membership;
+mod migrate;
 mod network;
 mod non_member;
 mod open_requests;

@@ -179,7 +179,7 @@ fn a_change_applies_whole_or_not_at_all_and_only_once() {
     metadata.apply(&change).unwrap();
     apply(&mut metadata, &files(json!({}), &[]));
     assert!(metadata.apply(&change).unwrap().is_empty());
-    assert!(Metadata::default().apply(&change).is_err());
+    assert!(Metadata::default().judge_logged(&change, || 0).is_err());
 }
 
 #[test]

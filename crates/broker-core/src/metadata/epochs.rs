@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
-use super::{Feature, Metadata, QueueDeleteReason, QueueId};
+use super::{Metadata, QueueDeleteReason, QueueId};
 use crate::ids::NodeId;
 use crate::names::{ExchangeName, VhostName};
 
@@ -115,7 +115,7 @@ impl Metadata {
     /// pending deletions.
     pub(super) fn on_node_started(&mut self, node: Option<NodeId>) {
         match node {
-            Some(node) if self.has_feature(Feature::CompatibleDeclarations) => {
+            Some(node) if !self.predates_epochs() => {
                 self.epochs.begin(node);
                 self.epochs.end_deletion_round();
             }

@@ -11,11 +11,11 @@ use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 
 use super::record::{Binding, Destination};
-use super::{Feature, Metadata, MetadataChange, MetadataEvent};
+use super::{Metadata, MetadataChange, MetadataEvent};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyScope;
 use crate::policy_value::PolicyValue;
-use crate::refusal::{Refusal, Result};
+use crate::refusal::Result;
 
 /// The start of the global parameters in which a broker keeps its records about files, such as their
 /// revisions. They describe these nodes, so they are neither listed nor exported.
@@ -252,23 +252,6 @@ impl Metadata {
             .find(|own| own.source == id.source && *own.key == *id.key && BindingId::of(own) == *id)
     }
 
-    /// Returns whether all nodes know [`MetadataChange::ApplyFiles`].
-    ///
-    /// # Errors
-    /// `UpgradeUnfinished`.
-    pub fn check_knows_file_changes(&self) -> Result<()> {
-        let features = [Feature::MessageAccounting, Feature::CompatibleDeclarations];
-        if features
-            .into_iter()
-            .all(|feature| self.has_feature(feature))
-        {
-            return Ok(());
-        }
-        Err(Refusal::UpgradeUnfinished {
-            what: "a policy file with `version: 2`".into(),
-        })
-    }
-
     /// Applies all changes or none. That takes a copy of the metadata, which is too slow for the
     /// requests of clients, but files rarely change.
     pub(super) fn apply_files(
@@ -276,7 +259,6 @@ impl Metadata {
         wanted: &FileChanges,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
-        self.check_knows_file_changes()?;
         let is_void = wanted
             .deletion_round
             .is_some_and(|round| round != self.deletion_round());

@@ -57,10 +57,8 @@ impl Metadata {
         let check = |count: usize| {
             check_capacity("policy", count.saturating_sub(1), POLICIES_PER_VHOST_MAX)
         };
-        // Release 0.1.0 counted the policies of all vhosts together. A change that it logged and
-        // refused must stay refused in a replay.
-        if !self.has_upgraded_rules() {
-            return check(policies.len());
+        if let Some(count) = self.earlier_policy_count(policies) {
+            return check(count);
         }
         let mut lists: BTreeMap<(&VhostName, PolicyScope), BTreeSet<&str>> = BTreeMap::new();
         for file in policies {

@@ -208,11 +208,8 @@ impl Metadata {
             policies,
             operator: None,
             vhost_defaults: &vhost.defaults,
-            precedence: self.defaults_precedence(id),
             defaults: &self.default_settings.defaults,
-            has_work_queues: self.has_feature(super::Feature::MessageAccounting),
-            has_revised_work_queues: self.has_revised_work_queues(),
-            may_tighten_work_queues: self.has_feature(super::Feature::DeliveryControls),
+            deviations: self.deviations_of(id),
         }
     }
 

@@ -14,7 +14,7 @@ use super::queue_checks::{
 use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
-use super::{Feature, Metadata, check_capacity, check_name_length, limits};
+use super::{Metadata, check_capacity, check_name_length, limits};
 use crate::arguments::{
     check_dead_letter_exchange, check_queue_arguments, check_work_queue_arguments, queue_kind,
 };
@@ -101,15 +101,8 @@ impl Metadata {
         default: QueueKind,
     ) -> Result<()> {
         let is_relaxed = self.defaults.relaxed_redeclaration;
-        let compares_work_arguments = !self.has_feature(Feature::CompatibleDeclarations);
-        check_equivalence(
-            current,
-            arguments,
-            wanted,
-            default,
-            is_relaxed,
-            compares_work_arguments,
-        )
+        check_equivalence(current, arguments, wanted, default, is_relaxed)?;
+        self.compare_earlier_work_arguments(current, wanted, default)
     }
 
     /// Compares a declaration with the current arguments of its queue, if that exists. Unlike that of a
@@ -142,10 +135,9 @@ impl Metadata {
             return Err(Refusal::ServerNamedQueue { kind });
         }
         check_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost)?;
-        if self.has_feature(Feature::MessageAccounting) {
-            let is_strict = !self.has_feature(Feature::CompatibleDeclarations);
-            check_work_queue_arguments(kind, &wanted.arguments, queue, &wanted.vhost, is_strict)?;
-        }
+        self.earlier_work_verdict(kind, wanted).unwrap_or_else(|| {
+            check_work_queue_arguments(&wanted.arguments, queue, &wanted.vhost)
+        })?;
         check_properties(kind, wanted)?;
         Ok(kind)
     }

@@ -10,7 +10,7 @@ use crate::arguments::{
     compare_value, compared_arguments, is_same_argument, leader_locator,
 };
 use crate::ids::QueueId;
-use crate::policy::{GROUP_MAX_LENGTH, work_argument_names};
+use crate::policy::work_argument_names;
 use crate::refusal::{DeleteCondition, Refusal, Resource, Result};
 use crate::settings::QueueKind;
 use crate::time::Millis;
@@ -73,13 +73,10 @@ pub(super) fn check_equivalence(
     wanted: &QueueDeclaration,
     default: QueueKind,
     is_relaxed: bool,
-    compares_work_arguments: bool,
 ) -> Result<()> {
     let resource = || Resource::queue(&current.name, &current.vhost);
     let received = with_default_type(&wanted.arguments, default);
-    let wants_classic =
-        received.get(QUEUE_TYPE).and_then(Value::as_str) == Some(QueueKind::Classic.name());
-    if is_relaxed && current.kind == QueueKind::Quorum && wants_classic {
+    if is_relaxed && asks_for_classic_of_quorum(current, wanted, default) {
         let mut keys = COMPARED_WHEN_RELAXED.into_iter();
         return keys.try_for_each(|key| {
             compare_value(key, received.get(key), arguments.get(key), resource)
@@ -111,12 +108,18 @@ pub(super) fn check_equivalence(
         }
         compare_value(key, received, current, resource)?;
     }
-    if compares_work_arguments {
-        // Release 0.3.0 does not compare an argument that it does not know.
-        let mut names = work_argument_names().filter(|name| *name != GROUP_MAX_LENGTH);
-        names.try_for_each(|key| current.compare_work_argument(key, &received))?;
-    }
     Ok(())
+}
+
+/// Returns whether a declaration asks for a classic queue where a quorum queue exists.
+pub(super) fn asks_for_classic_of_quorum(
+    current: &QueueRecord,
+    wanted: &QueueDeclaration,
+    default: QueueKind,
+) -> bool {
+    let received = with_default_type(&wanted.arguments, default);
+    current.kind == QueueKind::Quorum
+        && received.get(QUEUE_TYPE).and_then(Value::as_str) == Some(QueueKind::Classic.name())
 }
 
 impl QueueRecord {
@@ -125,7 +128,7 @@ impl QueueRecord {
         work_argument_names().try_for_each(|key| self.compare_work_argument(key, received))
     }
 
-    fn compare_work_argument(&self, key: &'static str, received: &Table) -> Result<()> {
+    pub(super) fn compare_work_argument(&self, key: &'static str, received: &Table) -> Result<()> {
         if self.kind == QueueKind::Stream {
             return Ok(());
         }

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::Feature;
 use super::epochs::Epochs;
 use super::file_objects::FileRecords;
+use super::migrate::UpgradedRules;
 use super::record::{
     Binding, ExchangeRecord, Limits, Parameter, QueueRecord, UserRecord, VhostRecord,
 };
-use super::rule_upgrade::UpgradedRules;
 use super::vhost::Vhost;
 use super::{
     ClusterDefaults, ClusterMembership, DefaultQueueSettings, Metadata, ReplicaGroups, UserEntry,

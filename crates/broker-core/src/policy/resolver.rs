@@ -49,14 +49,28 @@ pub struct SettingSource {
 }
 
 /// How a vhost default ranks against the queue's own argument for the same key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DefaultsPrecedence {
     /// The argument wins.
+    #[default]
     BelowArguments,
     /// The argument wins, except for `overflow`.
     BelowArgumentsExceptOverflow,
     /// The default is compared with the argument like a policy's value, as in release 0.1.0.
     LikePolicy,
+}
+
+/// The ways in which a resolution departs from the current rules. The default has none, and only
+/// `metadata::migrate` sets any.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Deviations {
+    pub(crate) precedence: DefaultsPrecedence,
+    /// No work queue setting has an effect.
+    pub(crate) ignores_work_keys: bool,
+    /// The keys of a work queue feature are merged one by one, and groups have no length limit.
+    pub(crate) merges_work_keys: bool,
+    /// A policy does not tighten the deduplication or the groups of a queue's arguments.
+    pub(crate) ignores_tightening: bool,
 }
 
 /// All inputs that determine a queue's settings.
@@ -67,14 +81,8 @@ pub(crate) struct SettingsInputs<'a> {
     pub(crate) policies: &'a AppliedPolicies<'a>,
     pub(crate) operator: Option<&'a Policy>,
     pub(crate) vhost_defaults: &'a Definition,
-    pub(crate) precedence: DefaultsPrecedence,
     pub(crate) defaults: &'a QuorumDefaults,
-    /// Whether all nodes of the cluster know the work queue settings.
-    pub(crate) has_work_queues: bool,
-    /// See `Metadata::has_revised_work_queues`.
-    pub(crate) has_revised_work_queues: bool,
-    /// Whether all nodes let a policy tighten the deduplication or the groups of a queue's arguments.
-    pub(crate) may_tighten_work_queues: bool,
+    pub(crate) deviations: Deviations,
 }
 
 /// Where a value can come from.
@@ -153,7 +161,7 @@ impl SettingsInputs<'_> {
     }
 
     fn default_competes_with_argument(&self, setting: &Setting) -> bool {
-        match self.precedence {
+        match self.deviations.precedence {
             _ if self.kind == QueueKind::Stream => false,
             DefaultsPrecedence::BelowArguments => false,
             DefaultsPrecedence::BelowArgumentsExceptOverflow => setting.key == OVERFLOW.key,
@@ -170,9 +178,8 @@ impl SettingsInputs<'_> {
         match setting.conflict {
             // rabbitmq: rabbit_stream_queue, policy_precedence
             _ if self.kind == QueueKind::Stream => true,
-            // Release 0.3.0 merges the keys of a work queue feature one by one.
             Conflict::Argument
-                if setting.section == Section::Work && !self.has_revised_work_queues =>
+                if setting.section == Section::Work && self.deviations.merges_work_keys =>
             {
                 setting.order.is_stricter(policy, argument)
             }

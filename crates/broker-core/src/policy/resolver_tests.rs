@@ -173,11 +173,8 @@ fn effective(
         policies: &super::AppliedPolicies::only(policy, Some(kind)),
         operator,
         vhost_defaults: &Definition::new(),
-        precedence: DefaultsPrecedence::BelowArguments,
         defaults: &QuorumDefaults::default(),
-        has_work_queues: true,
-        has_revised_work_queues: true,
-        may_tighten_work_queues: true,
+        deviations: Default::default(),
     })
 }
 
@@ -235,11 +232,8 @@ fn a_queue_with_an_argument_has_the_same_settings_with_and_without_a_default_for
                     policies: &Default::default(),
                     operator: None,
                     vhost_defaults: &vhost_defaults,
-                    precedence: DefaultsPrecedence::BelowArguments,
                     defaults: &QuorumDefaults::default(),
-                    has_work_queues: true,
-                    has_revised_work_queues: true,
-                    may_tighten_work_queues: true,
+                    deviations: Default::default(),
                 });
                 let without = effective(kind, &arguments, None, None);
                 assert_eq!(with_default, without, "{key}, {kind:?}");

@@ -9,9 +9,6 @@ use crate::work_queue::WorkSettings;
 /// Qpid's name for the argument `x-group-header`.
 pub(crate) const QPID_GROUP_HEADER: &str = "qpid.group_header_key";
 
-/// The work queue argument that release 0.3.0 does not know.
-pub(crate) const GROUP_MAX_LENGTH: &str = "x-group-max-length";
-
 fn work_settings() -> impl Iterator<Item = &'static Setting> + Clone {
     setting_table::in_section(Section::Work)
 }

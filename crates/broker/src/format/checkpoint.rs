@@ -48,9 +48,7 @@
 //!
 //! Version 5 has no intent, and is still written for a queue that has none. Releases up to 0.4.0 have a
 //! *delivery watermark* instead: the messages up to about this log index may have been delivered.
-//! Version 4 has no appendix, and no messages that are *maybe delivered*. Version 3 has no unacked
-//! deliveries either. Versions 1 and 2 also list single removed ids instead of ranges. Version 1 has
-//! delivery counts without a requeue state, so all of its messages are ready.
+//! `migrate::checkpoint` converts the versions before 5.
 
 mod ranges;
 
@@ -61,18 +59,10 @@ use broker_core::queue::{EntryId, WorkRecord};
 use self::ranges::IdRanges;
 use super::delivery_intent::DeliveryIntent;
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState};
+use crate::migrate;
 
 const VERSION: u8 = 6;
-/// The version of releases 0.3.0 and 0.4.0.
 const VERSION_WITHOUT_INTENT: u8 = 5;
-/// The version of release 0.2.0, which has no work queues.
-const VERSION_WITHOUT_WORK_QUEUES: u8 = 4;
-/// The version of release 0.1.0, which records no unacked deliveries.
-const VERSION_WITHOUT_UNACKED: u8 = 3;
-/// This version also lists removed entries one by one.
-const VERSION_WITHOUT_RANGES: u8 = 2;
-/// This version also lacks the requeue state.
-const VERSION_WITHOUT_REQUEUE_STATE: u8 = 1;
 
 /// The data that a queue keeps for its next checkpoint.
 #[derive(Debug, Default)]
@@ -255,15 +245,10 @@ impl QueueCheckpoint {
     /// Parses a checkpoint. Returns `None` if it is damaged or has an unknown version.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (&version, rest) = bytes.split_first()?;
-        let (dead_bytes, counted_bytes) = match version {
-            VERSION
-            | VERSION_WITHOUT_INTENT
-            | VERSION_WITHOUT_WORK_QUEUES
-            | VERSION_WITHOUT_UNACKED => (16, 8 + DELIVERY_STATE_BYTES),
-            VERSION_WITHOUT_RANGES => (8, 8 + DELIVERY_STATE_BYTES),
-            VERSION_WITHOUT_REQUEUE_STATE => (8, 16),
-            _ => return None,
-        };
+        if !matches!(version, VERSION | VERSION_WITHOUT_INTENT) {
+            return Self::read(&migrate::checkpoint::to_version_5(version, rest)?);
+        }
+        let (dead_bytes, counted_bytes) = (16, 8 + DELIVERY_STATE_BYTES);
         let (floor, rest) = rest.split_first_chunk::<8>()?;
         let (handed_out, rest) = rest.split_first_chunk::<8>()?;
         let (count, rest) = rest.split_first_chunk::<4>()?;
@@ -280,16 +265,12 @@ impl QueueCheckpoint {
         let id = |chunk: &[u8]| u64::from_le_bytes(chunk.try_into().expect("eight octets"));
         let counted = counted.chunks_exact(counted_bytes).map(|chunk| {
             let (at, counts) = chunk.split_at(8);
-            let counted = match version {
-                VERSION_WITHOUT_REQUEUE_STATE => DeliveryState::read(&[counts, &[0; 9]].concat())?,
-                _ => DeliveryState::read(counts)?,
-            };
-            Some((id(at), counted))
+            Some((id(at), DeliveryState::read(counts)?))
         });
-        // Each chunk holds the first and last id of a range or, in older versions, a single id.
+        // Each chunk holds the first and last id of a range.
         let dead_ranges = dead
             .chunks_exact(dead_bytes)
-            .map(|chunk| (id(&chunk[..8]), id(&chunk[dead_bytes - 8..])))
+            .map(|chunk| (id(&chunk[..8]), id(&chunk[8..])))
             .collect();
         Some(Self {
             floor: u64::from_le_bytes(*floor),

@@ -19,10 +19,10 @@ use super::affected::{LISTED_MAX, describe_durable_queues, describe_store};
 use super::lost_checkpoints;
 use super::member_recovery::{self, has_no_messages};
 use super::stored_state::StoredState;
-use super::unfinished_refetch;
 use crate::base::data_dir::{DataDir, IDENTITY, PEERS, RESTORING};
 use crate::base::error::OpenError;
 use crate::format::ids::{index_of, stream_of};
+use crate::migrate::unfinished_refetch;
 use crate::options::BrokerOptions;
 use crate::replication::membership::identity;
 

@@ -25,7 +25,6 @@ mod records;
 mod requeue_streak;
 mod staging;
 mod take_over;
-mod watermark;
 
 use broker_core::queue::EntryId;
 

@@ -9,15 +9,13 @@ use serde::{Deserialize, Serialize};
 
 use super::encoding;
 use super::history::History;
+use super::migrate::{VERSION_MIN, completed_checkpoint};
 use super::sessions::CommittedRequests;
 use super::types::{Entry, LeaderId, LogId, Membership, StoredMembership, Vote};
 use crate::format_error::FormatError;
 
 /// The version byte of control records and checkpoints.
 const VERSION: u8 = 5;
-/// Version 4, of release 0.4.0, has no carried entries and no history, and version 3 no requests.
-/// Version 2, of release 0.1.0, has no `ControlRecord::Committed` either.
-const VERSION_MIN: u8 = 2;
 
 /// A record of the control stream.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -85,11 +83,7 @@ pub(crate) struct GroupCheckpoint {
 
 impl GroupCheckpoint {
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, ControlError> {
-        match bytes.first() {
-            // The zeros are the empty lists that it lacks.
-            Some(VERSION_MIN..VERSION) => read(&[bytes, &[0, 0, 0]].concat()),
-            _ => read(bytes),
-        }
+        read(completed_checkpoint(bytes).as_deref().unwrap_or(bytes))
     }
 
     /// Returns the leader of a batch whose `ControlRecord::Leader` this checkpoint covers.

@@ -340,7 +340,7 @@ impl Resolver<'_> {
     }
 
     fn work(&mut self) -> Option<WorkSettings> {
-        if !self.inputs.has_work_queues {
+        if self.inputs.deviations.ignores_work_keys {
             return None;
         }
         let settings = WorkSettings {
@@ -419,7 +419,7 @@ impl Resolver<'_> {
         let limit =
             has_own_limit.then(|| self.refinement(rows::GROUP_MAX_UNACKED, &layers, unsigned));
         let limit = limit.flatten().unwrap_or(1);
-        let is_known = self.inputs.has_revised_work_queues;
+        let is_known = !self.inputs.deviations.merges_work_keys;
         let max_length =
             is_known.then(|| self.refinement(rows::GROUP_MAX_LENGTH, &layers, unsigned));
         Some(GroupSettings {
@@ -432,18 +432,19 @@ impl Resolver<'_> {
     /// Returns the layer that has turned a feature on, followed by those that may tighten it. A policy may
     /// if it is about the same keys.
     fn feature_layers(&self, layer: Layer, has_same_source: bool) -> Vec<Layer> {
-        let may_tighten =
-            layer == Layer::Argument && has_same_source && self.inputs.may_tighten_work_queues;
+        let may_tighten = layer == Layer::Argument
+            && has_same_source
+            && !self.inputs.deviations.ignores_tightening;
         let policy = may_tighten.then_some(Layer::Policy);
         Vec::from_iter([layer].into_iter().chain(policy).chain([Layer::Operator]))
     }
 
     /// Returns the layers that give the keys of a feature which `layer` has turned on.
     fn layers_of(&self, layer: Layer) -> Vec<Layer> {
-        if self.inputs.has_revised_work_queues {
-            vec![layer]
-        } else {
+        if self.inputs.deviations.merges_work_keys {
             vec![Layer::Argument, Layer::Policy, Layer::VhostDefault]
+        } else {
+            vec![layer]
         }
     }
 
@@ -454,7 +455,7 @@ impl Resolver<'_> {
         layers: &[Layer],
         parse: impl Fn(&PolicyValue) -> Option<T>,
     ) -> Option<T> {
-        if !self.inputs.has_revised_work_queues {
+        if self.inputs.deviations.merges_work_keys {
             return self.get(setting, parse);
         }
         let values = layers

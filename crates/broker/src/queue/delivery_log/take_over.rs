@@ -5,9 +5,10 @@
 use broker_core::Timestamp;
 use broker_core::queue::{EntryId, EntryState};
 
-use super::watermark;
 use crate::base::clock;
 use crate::format::delivery_intent::{IdRange, LAST_ID};
+use crate::format::ids::{first_id_after, index_of};
+use crate::migrate::watermark;
 use crate::queue::{QueueDriver, QueueState};
 
 /// Bounds the list of ids, which would otherwise be larger than the index of a deep queue.
@@ -58,10 +59,10 @@ impl QueueState {
         let arrivals = self.machine.live_from(first).take(intent.arrivals as usize);
         ranges.extend(arrivals.last().map(|last| (first, last.id)));
         if index > 0 {
-            ranges.push((
-                EntryId(0),
-                watermark::last_covered(index, driver, &self.machine),
-            ));
+            let next = self.machine.first_live_from(EntryId(first_id_after(index)));
+            let reach = watermark::last_covered(index, next.map(index_of), driver.is_replicated());
+            let last = reach.map_or(LAST_ID, |reach| EntryId(first_id_after(reach) - 1));
+            ranges.push((EntryId(0), last));
         }
         // Release 0.4.0 delivers some messages of groups without a watermark, and has only these records.
         if driver.is_replicated() && self.machine.has_groups() {

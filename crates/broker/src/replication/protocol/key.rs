@@ -1,6 +1,6 @@
 //! The encoding of a routing key in messages between nodes.
 //!
-//! A key is sent as text in the escaped form (see `format::routing_key`) if it is stored in that form
+//! A key is sent as text in the escaped form (see `migrate::routing_key`) if it is stored in that form
 //! or equals it, as nearly all keys do. Any other key is prefixed with a byte that cannot start UTF-8
 //! text.
 
@@ -9,7 +9,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::format::routing_key::{self, RoutingKey};
+use crate::format::routing_key::RoutingKey;
+use crate::migrate::routing_key;
 
 const RAW: u8 = 0xFF;
 

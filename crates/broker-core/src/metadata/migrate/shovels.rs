@@ -3,8 +3,7 @@
 //! A parameter does not record its release. But only release 0.2.0 leaves the metadata with upgraded
 //! rules and without any feature, so its shovels are marked when this release ends that state.
 
-use super::Metadata;
-use super::record::Parameter;
+use crate::metadata::{Metadata, Parameter};
 use crate::policy_value::PolicyValue;
 
 /// Returns whether a parameter is a shovel that drops unroutable messages unless it is of 0.2.0.

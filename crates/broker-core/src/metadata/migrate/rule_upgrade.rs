@@ -11,17 +11,16 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::Metadata;
-use super::event::MetadataEvent;
-use super::reconfigure::ChangedPolicies;
 use crate::ids::QueueId;
+use crate::metadata::reconfigure::ChangedPolicies;
+use crate::metadata::{FilePolicy, Metadata, MetadataEvent};
 use crate::policy::DefaultsPrecedence;
 use crate::settings::{Overflow, QueueSettings};
 
 /// The state that the upgrade of the rules leaves in the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct UpgradedRules {
+pub(in crate::metadata) struct UpgradedRules {
     /// The queues on which a vhost default for `overflow` still overrides the argument. They may be
     /// longer than their limit, and the argument would have made the upgrade drop their messages.
     default_overflow_queues: BTreeSet<QueueId>,
@@ -29,7 +28,7 @@ pub(super) struct UpgradedRules {
 
 impl Metadata {
     /// Returns whether `MetadataChange::UpgradeRules` has been applied.
-    pub fn has_upgraded_rules(&self) -> bool {
+    pub(super) fn has_upgraded_rules(&self) -> bool {
         self.upgraded_rules.is_some()
     }
 
@@ -43,7 +42,16 @@ impl Metadata {
         }
     }
 
-    pub(super) fn upgrade_rules(&mut self, events: &mut Vec<MetadataEvent>) {
+    /// Returns the one count by which release 0.1.0 limited the file policies of all vhosts, while its
+    /// rules apply.
+    pub(in crate::metadata) fn earlier_policy_count(
+        &self,
+        policies: &[FilePolicy],
+    ) -> Option<usize> {
+        (!self.has_upgraded_rules()).then_some(policies.len())
+    }
+
+    pub(in crate::metadata) fn upgrade_rules(&mut self, events: &mut Vec<MetadataEvent>) {
         if self.has_upgraded_rules() {
             return;
         }
