@@ -148,7 +148,7 @@ fn refused(path: &Path, why: String) -> DefinitionsError {
 pub(crate) fn check(path: &Path, settings: &Settings) -> Result<Vec<String>, DefinitionsError> {
     // The stored metadata is not read: a running broker may be writing it.
     let has_data = settings.node.data_dir.join("journal").exists();
-    let metadata = Metadata::new(wiring::defaults(settings));
+    let metadata = Metadata::new(wiring::defaults(settings)).upgraded();
     let (files, _) = read(path)?;
     let mut warnings = simulate(DryRun::new(metadata, has_data), &files)?;
     warnings.extend(files.iter().flat_map(|(file, _)| unknown_fields_in(file)));
