@@ -40,7 +40,6 @@ mod rate;
 mod reload;
 mod replica_group;
 mod risk;
-#[doc(hidden)]
 pub mod risk_checks;
 mod search;
 mod stream;
@@ -103,7 +102,7 @@ pub use problems::{Problem, ProblemObject, Problems};
 pub use queue_changes::{AdditivePolicy, EarlierDeclarations, QueueDetails};
 pub use queue_diagnosis::{QueueDiagnosis, QueuePublisher, WaitBucket, WaitTimes};
 pub use rate::{MessageStats, Rate, Sample};
-pub use reload::{FilesStatus, PolicyFileBody, ReloadStatus};
+pub use reload::{FilesStatus, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};
 pub use risk::{Diagnosis, Risk};
 pub use search::{FoundMessage, FoundRemoval, SearchGap, SearchReport};

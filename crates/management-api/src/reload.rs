@@ -1,7 +1,6 @@
-//! Reloading of configuration and policy files: its status, and the request for a dry run.
+//! The status of the reloading of configuration and policy files.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The result of loading the configuration and policy files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,15 +34,4 @@ impl FilesStatus {
     pub fn is_good(&self) -> bool {
         self.faults.is_empty()
     }
-}
-
-/// The contents of policy files, sent to the broker for a dry run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct PolicyFileBody {
-    /// Policies and operator policies: vhost, scope, policy.
-    #[serde(default)]
-    pub policies: Vec<Value>,
-    /// Defaults of virtual hosts: vhost, definition.
-    #[serde(default)]
-    pub defaults: Vec<Value>,
 }

@@ -2,8 +2,7 @@
 //! ineffective configuration.
 //!
 //! They are a pure function of the API's JSON. The broker runs them for `GET /api/diagnosis`, and
-//! `sluicectl doctor` for a broker that lacks that route. This module is shared by these two
-//! programs, and is not part of the library's stable API.
+//! `sluicectl doctor` for a broker that lacks that route.
 
 mod command_text;
 mod disk_limits;
