@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnostics::QueueWhy;
-
 /// A queue's messages since `counted_since_ms`, or since a stream was created. `entered`
 /// equals `present` plus the sum of `removed`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,21 +26,4 @@ pub struct RemovalMeaning {
     pub text: String,
     /// Whether they are lost although no consumer, rule or operator asked for that.
     pub unrequested: bool,
-}
-
-/// What limits a queue, and what became of its messages.
-// `QueueWhy` has no default, so a further field there would break the programs that construct it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "QueueWhy"))]
-pub struct QueueWhyWithBalance {
-    /// What limits the queue.
-    #[serde(flatten)]
-    pub why: QueueWhy,
-    /// What became of its messages; absent if its counts are unknown.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message_balance: Option<MessageBalance>,
-    /// The meaning of each reason in `message_balance`.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub removal_reasons: BTreeMap<String, RemovalMeaning>,
 }

@@ -3,13 +3,10 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::plan::PolicyPlan;
-
 /// What a change does to the messages of one queue or delayed exchange, or a warning about its result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Consequence {
     /// `queue` or `exchange`. For a warning also `policy`, `operator_policy`, `vhost` or `user`.
     pub kind: String,
@@ -27,31 +24,4 @@ pub struct Consequence {
     pub is_accepted: bool,
     /// For a loss, the entry of `accept_loss` with which a policy file consents to it.
     pub accept_loss: Option<Value>,
-}
-
-/// A [`PolicyPlan`] with its consequences.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct PolicyPlanWithConsequences {
-    /// The objects that would change.
-    #[serde(flatten)]
-    pub plan: PolicyPlan,
-    /// The number of consequences.
-    #[serde(default)]
-    pub consequence_count: usize,
-    /// Those consequences, with the losses first and then the warnings. The list may be shortened.
-    #[serde(default)]
-    pub consequences: Vec<Consequence>,
-}
-
-impl PolicyPlanWithConsequences {
-    /// Creates a plan.
-    pub fn new(plan: PolicyPlan, consequence_count: usize, consequences: Vec<Consequence>) -> Self {
-        Self {
-            plan,
-            consequence_count,
-            consequences,
-        }
-    }
 }

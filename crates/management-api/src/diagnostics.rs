@@ -6,10 +6,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::balance::{MessageBalance, RemovalMeaning};
 use crate::flow::{ChannelHold, QueueFlow};
+use crate::queue_activity::{QueuePublisher, WaitTimes};
+use crate::queue_changes::{AdditivePolicy, EarlierDeclarations};
 
-/// What limits a queue.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// What limits a queue, who publishes to it, and what became of its messages.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueWhy {
     /// `no_consumer`, `consumers_are_the_limit`, `tenant_limit`, `stuck_consumer`, `poison_loop`,
@@ -32,6 +35,28 @@ pub struct QueueWhy {
     /// Flow control state; present if the queue has a limit or blocks a publisher.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flow: Option<QueueFlow>,
+    /// What became of its messages; absent if its counts are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message_balance: Option<MessageBalance>,
+    /// The meaning of each reason in `message_balance`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removal_reasons: BTreeMap<String, RemovalMeaning>,
+    /// When `message_balance`, `wait_times` and the queue's `message_stats` begin, in milliseconds since
+    /// the epoch. The queue may be younger. Absent for a stream, and if it is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counted_since_ms: Option<u64>,
+    /// How long messages waited for their first delivery; absent before the first one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wait_times: Option<WaitTimes>,
+    /// Up to ten clients that have published the most in the last hour, largest first.
+    pub publishers: Vec<QueuePublisher>,
+    /// When the counts of `publishers` begin, in milliseconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub publishers_since_ms: Option<u64>,
+    /// The clients that have declared the queue with its earlier arguments, most recent first. Absent if
+    /// it accepts no earlier arguments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_declarations: Option<Vec<EarlierDeclarations>>,
 }
 
 /// A consumer's unacknowledged deliveries.
@@ -62,7 +87,7 @@ pub struct ConsumerLoad {
     pub held_by: Option<String>,
 }
 
-/// A queue's effective settings.
+/// A queue's effective settings, and what was set for it but is not in effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct QueueSettings {
@@ -74,6 +99,13 @@ pub struct QueueSettings {
     /// The operator policy in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operator_policy: Option<String>,
+    /// The values that have lost, or have no effect.
+    pub ignored: Vec<IgnoredSetting>,
+    /// The policies whose pattern matches the queue, but which do not apply to it.
+    pub other_policies: Vec<OtherPolicy>,
+    /// The additive policies that apply, starting with the one that wins.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub additive_policies: Vec<AdditivePolicy>,
 }
 
 /// One setting.
@@ -89,45 +121,9 @@ pub struct QueueSetting {
     pub origin: String,
 }
 
-/// [`QueueSettings`], with what was set for the queue but is not in effect.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct ExplainedSettings {
-    /// What is in effect.
-    #[serde(flatten)]
-    pub effective: QueueSettings,
-    /// The values that have lost, or have no effect.
-    #[serde(default)]
-    pub ignored: Vec<IgnoredSetting>,
-    /// The policies whose pattern matches the queue, but which do not apply to it.
-    #[serde(default)]
-    pub other_policies: Vec<OtherPolicy>,
-    /// The additive policies that apply, starting with the one that wins.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub additive_policies: Vec<crate::AdditivePolicy>,
-}
-
-impl ExplainedSettings {
-    /// Creates an explanation.
-    pub fn new(
-        effective: QueueSettings,
-        ignored: Vec<IgnoredSetting>,
-        other_policies: Vec<OtherPolicy>,
-    ) -> Self {
-        Self {
-            effective,
-            ignored,
-            other_policies,
-            additive_policies: Vec::new(),
-        }
-    }
-}
-
 /// A value that is set for a queue, but is not in effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct IgnoredSetting {
     /// The value, and where it is set.
     #[serde(flatten)]
@@ -136,17 +132,9 @@ pub struct IgnoredSetting {
     pub reason: String,
 }
 
-impl IgnoredSetting {
-    /// Creates an entry.
-    pub fn new(setting: QueueSetting, reason: String) -> Self {
-        Self { setting, reason }
-    }
-}
-
 /// A policy whose pattern matches a queue, but which does not apply to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct OtherPolicy {
     /// `policy` or `operator policy`.
     pub kind: String,
@@ -154,13 +142,6 @@ pub struct OtherPolicy {
     pub name: String,
     /// Why it does not apply.
     pub reason: String,
-}
-
-impl OtherPolicy {
-    /// Creates an entry.
-    pub fn new(kind: String, name: String, reason: String) -> Self {
-        Self { kind, name, reason }
-    }
 }
 
 /// Request body of a routing test.

@@ -50,17 +50,6 @@ pub struct Incident {
     /// The action taken: `close`, `cancel`, `return`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub action: Option<String>,
-}
-
-/// An [`Incident`] with the node on which it has occurred.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "Incident"))]
-#[non_exhaustive]
-pub struct NodeIncident {
-    /// What has happened.
-    #[serde(flatten)]
-    pub incident: Incident,
     /// The name of the node. Absent if it is not a member of a cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,

@@ -34,8 +34,8 @@ mod path;
 mod plan;
 mod policy;
 mod problems;
+mod queue_activity;
 mod queue_changes;
-mod queue_diagnosis;
 mod rate;
 mod reload;
 mod replica_group;
@@ -51,7 +51,7 @@ mod work_queue;
 
 pub use access::{Permission, TopicPermission, User, WhoAmI};
 pub use audit::{AUDIT_INCOMPLETE, AuditRecord};
-pub use balance::{MessageBalance, QueueWhyWithBalance, RemovalMeaning};
+pub use balance::{MessageBalance, RemovalMeaning};
 pub use client::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, REASON_HEADER,
     UserConnection,
@@ -61,13 +61,13 @@ pub use cluster::{
     MemoryBreakdown, MemoryTotals, Node, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies,
 };
-pub use consequence::{Consequence, PolicyPlanWithConsequences};
+pub use consequence::Consequence;
 pub use dead_letter::{
     DEFAULT_DEAD_LETTER_QUEUE, DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath,
 };
 pub use diagnostics::{
-    ConsumerLoad, EventShape, ExplainedSettings, HoldReason, IgnoredSetting, OtherPolicy,
-    PublisherWhy, QueueSetting, QueueSettings, QueueWhy, RouteAnswer, RouteQuestion, RoutedTo,
+    ConsumerLoad, EventShape, HoldReason, IgnoredSetting, OtherPolicy, PublisherWhy, QueueSetting,
+    QueueSettings, QueueWhy, RouteAnswer, RouteQuestion, RoutedTo,
 };
 pub use disk::{Disk, DiskForecast, DiskPin, NodeDisk, QueueDisk, QueueDiskForecast};
 pub use error::ErrorBody;
@@ -78,14 +78,13 @@ pub use hint::{SettingHint, SettingHints};
 #[cfg(feature = "client")]
 pub use http_client::{Answered, Client, ClientError, ClientOptions};
 pub use import::{ImportItem, ImportReport};
-pub use incident::{DeadLettersHeld, Incident, IncidentCount, NodeIncident};
+pub use incident::{DeadLettersHeld, Incident, IncidentCount};
 pub use links::{FederationLink, Remaining, SHOVEL_COMPONENT, Shovel, UPSTREAM_COMPONENT};
 pub use login_test::{LOGIN_TEST_ROUTE, LoginReport, LoginStep, LoginTest, PermissionCheck};
 pub use memory_tree::{MemoryPart, MemoryTree, QueueMemory};
 pub use message::{GetRequest, GotMessage, MessageContent, PublishRequest, QueuedMessage, Routed};
 pub use move_messages::{
-    MessageFilter, MessageSelector, MoveBatch, MoveBatchWithAddress, MoveOutcome, MoveReport,
-    MoveRequest, MoveSample, MoveTarget, MovedAddress,
+    MessageSelector, MoveBatch, MoveReport, MoveSample, MoveTarget, MovedAddress,
 };
 pub use operator_key::{
     KEY_FILE_NAME, KEY_FILE_ROUTE, KeyFileLocation, OPERATOR, OPERATOR_KEY_HEADER, OperatorKey,
@@ -97,10 +96,10 @@ pub use plan::{
     ChangedDefinition, ChangedValue, ImportPlan, OverriddenMatch, PlannedChange, PolicyNames,
     PolicyPlan,
 };
-pub use policy::{GlobalParameter, Limits, Parameter, Policy, PolicyDetails};
+pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use problems::{Problem, ProblemObject, Problems};
-pub use queue_changes::{AdditivePolicy, EarlierDeclarations, QueueDetails};
-pub use queue_diagnosis::{QueueDiagnosis, QueuePublisher, WaitBucket, WaitTimes};
+pub use queue_activity::{QueuePublisher, WaitBucket, WaitTimes};
+pub use queue_changes::{AdditivePolicy, EarlierDeclarations};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};

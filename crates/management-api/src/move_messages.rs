@@ -3,20 +3,17 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// Request body for one batch of a move or a redrive, with the conditions of a [`MessageFilter`].
-pub type MoveRequest = MoveBatch<MessageFilter>;
-
 /// Request body for one batch of a move or a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "MoveRequest"))]
 #[serde(default, deny_unknown_fields)]
-pub struct MoveBatch<F: Default = MessageSelector> {
+pub struct MoveBatch {
     /// The destination. If omitted, a redrive sends each message back to where it came from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<MoveTarget>,
     /// Selects the messages to move.
-    pub filter: F,
+    pub filter: MessageSelector,
     /// Examine only entries after this one: the `last_entry` of the previous batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
@@ -35,20 +32,9 @@ pub struct MoveBatch<F: Default = MessageSelector> {
     pub rate: Option<f64>,
     /// Report what would be moved, without moving anything.
     pub dry_run: bool,
-}
-
-/// A [`MoveBatch`] with the address of the messages that it moves to a queue.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "MoveRequest"))]
-#[non_exhaustive]
-pub struct MoveBatchWithAddress {
-    /// The messages and their destination.
-    #[serde(flatten)]
-    pub batch: MoveBatch,
-    /// If omitted, a message keeps its own address, unless its dead letter would then reach no queue
-    /// and would reach one with the queue's address.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The address of messages that are moved to a queue. If omitted, a message keeps its own, unless
+    /// its dead letter would then reach no queue and would reach one with the queue's address.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<MovedAddress>,
 }
 
@@ -56,7 +42,6 @@ pub struct MoveBatchWithAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum MovedAddress {
     /// Those that it has.
     Own,
@@ -81,31 +66,6 @@ pub struct MoveTarget {
 }
 
 /// Selects the messages that meet all given conditions.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct MessageFilter {
-    /// Why the message was last dead-lettered: `rejected`, `expired`, `maxlen`, `delivery_limit`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
-    /// The queue that it was last dead-lettered from.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub died_in: Option<String>,
-    /// A part of the reason that the application gave.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub application_reason: Option<String>,
-    /// Headers with these values.
-    #[serde(skip_serializing_if = "Map::is_empty")]
-    pub headers: Map<String, Value>,
-    /// Dead-lettered, or published, at least this many milliseconds ago.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub older_than_ms: Option<u64>,
-    /// Dead-lettered, or published, at most this many milliseconds ago.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub newer_than_ms: Option<u64>,
-}
-
-/// Selects the messages that meet all given conditions. It has those of a [`MessageFilter`], and more.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
@@ -166,23 +126,12 @@ pub struct MoveReport {
     pub dry_run: bool,
     /// The first messages of a dry run.
     pub samples: Vec<MoveSample>,
-}
-
-/// The response to one batch of a move or a redrive.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "MoveReport"))]
-#[non_exhaustive]
-pub struct MoveOutcome {
-    /// The counts.
-    #[serde(flatten)]
-    pub report: MoveReport,
     /// Why messages stay in the source queue: up to ten different reasons.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
 }
 
-impl MoveOutcome {
+impl MoveReport {
     const REASONS_MAX: usize = 10;
 
     /// Adds a reason, unless it is listed or the list is full.

@@ -51,15 +51,8 @@ pub struct OperatorKey {
     pub ports: Vec<u16>,
     /// The secret.
     pub key: String,
-}
-
-/// A key file as it is stored. Releases up to 0.2.0 wrote no URLs, and ignore them.
-#[derive(Serialize, Deserialize)]
-struct KeyFile {
-    ports: Vec<u16>,
-    key: String,
-    #[serde(default)]
-    urls: Vec<String>,
+    /// The URLs at which this machine reaches the API, one for each listener.
+    pub urls: Vec<String>,
 }
 
 impl OperatorKey {
@@ -68,6 +61,7 @@ impl OperatorKey {
         Self {
             ports: Vec::new(),
             key: new_secret(),
+            urls: Vec::new(),
         }
     }
 
@@ -76,19 +70,6 @@ impl OperatorKey {
     /// # Errors
     /// The file cannot be created or written.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        self.write_with_urls(path, &[])
-    }
-
-    /// Like [`OperatorKey::write`], and records the URLs at which this machine reaches the API.
-    ///
-    /// # Errors
-    /// The file cannot be created or written.
-    pub fn write_with_urls(&self, path: &Path, urls: &[String]) -> io::Result<()> {
-        let contents = KeyFile {
-            ports: self.ports.clone(),
-            key: self.key.clone(),
-            urls: urls.to_vec(),
-        };
         // The earlier file may have other permissions, or be open in another process.
         match fs::remove_file(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -100,7 +81,7 @@ impl OperatorKey {
             .create_new(true)
             .mode(0o600)
             .open(path)?;
-        file.write_all(&serde_json::to_vec(&contents)?)
+        file.write_all(&serde_json::to_vec(self)?)
     }
 }
 
@@ -125,7 +106,7 @@ pub fn read_api_urls(path: &Path) -> Vec<String> {
         .unwrap_or_default()
 }
 
-fn read_key_file(path: &Path) -> Option<KeyFile> {
+fn read_key_file(path: &Path) -> Option<OperatorKey> {
     if path.file_name()? != KEY_FILE_NAME {
         return None;
     }
@@ -182,9 +163,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(KEY_FILE_NAME);
         let urls = ["https://127.0.0.1:1/mq".to_owned()];
-        OperatorKey::generate()
-            .write_with_urls(&path, &urls)
-            .unwrap();
+        let mut key = OperatorKey::generate();
+        key.urls = urls.to_vec();
+        key.write(&path).unwrap();
         assert_eq!(read_api_urls(&path), urls);
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
         assert!(read_api_urls(&path).is_empty());

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::consequence::Consequence;
 use crate::import::{ImportItem, ImportReport};
 
 /// What an import of definitions would do.
@@ -42,7 +43,7 @@ pub struct ChangedValue {
     pub to: Value,
 }
 
-/// What setting or deleting a policy would do. The lists are sorted by name and may be shortened.
+/// What setting or deleting a policy would do. Objects are sorted by name, and lists may be shortened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PolicyPlan {
@@ -58,6 +59,10 @@ pub struct PolicyPlan {
     pub overridden_count: usize,
     /// Those objects.
     pub overridden: Vec<OverriddenMatch>,
+    /// The number of consequences.
+    pub consequence_count: usize,
+    /// Those consequences, with the losses first and then the warnings.
+    pub consequences: Vec<Consequence>,
 }
 
 /// A queue or an exchange that a policy change would affect.

@@ -25,34 +25,12 @@ pub struct Policy {
     /// `file` if the policy is defined in a policy file; it can then be changed only there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
-}
-
-/// A [`Policy`] with the fields of an additive one.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "Policy"))]
-#[non_exhaustive]
-pub struct PolicyDetails {
-    /// The fields that every policy has.
-    #[serde(flatten)]
-    pub policy: Policy,
     /// Whether it sets only its own keys, over the other policies. A value of `null` then unsets a key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub additive: bool,
     /// When the broker deletes it, in milliseconds since the epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
-}
-
-impl PolicyDetails {
-    /// Creates the details of a policy.
-    pub fn new(policy: Policy, additive: bool, until_ms: Option<u64>) -> Self {
-        Self {
-            policy,
-            additive,
-            until_ms,
-        }
-    }
 }
 
 /// A runtime parameter.

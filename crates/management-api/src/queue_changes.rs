@@ -1,35 +1,11 @@
 //! What a queue has from additive policies, and from changes of its arguments.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-use crate::topology::Queue;
-
-/// One queue, as `GET /api/queues/{vhost}/{queue}` returns it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-#[non_exhaustive]
-pub struct QueueDetails {
-    /// The fields that lists have too.
-    #[serde(flatten)]
-    pub queue: Queue,
-    /// The source of each key of `effective_policy_definition`, such as `policy limits`. It is present if
-    /// an additive policy applies.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub effective_policy_sources: BTreeMap<String, String>,
-    /// The earlier sets of arguments that declarations may still have, oldest first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub earlier_arguments: Vec<Value>,
-}
 
 /// An additive policy that applies to a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct AdditivePolicy {
     /// Its name.
     pub name: String,
@@ -48,7 +24,6 @@ pub struct AdditivePolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
-#[non_exhaustive]
 pub struct EarlierDeclarations {
     /// The user.
     pub user: String,

@@ -10,7 +10,6 @@ const GAP_NAMES_MAX: usize = 5;
 /// The result of one step of a search, or the sum of several.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct SearchReport {
     /// The matching messages that the broker holds.
     pub messages: Vec<FoundMessage>,
@@ -86,7 +85,6 @@ impl SearchReport {
 /// A message that a search has found.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct FoundMessage {
     /// What holds it: `queue` or `exchange`.
     pub object: String,
@@ -120,7 +118,6 @@ impl FoundMessage {
 /// An entry in the removal history of a queue or an exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct FoundRemoval {
     /// `queue` or `exchange`.
     pub object: String,
@@ -153,7 +150,6 @@ pub struct FoundRemoval {
 /// The objects that a search has not covered for one reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
 pub struct SearchGap {
     /// `no_permission`, `silent_node`, `old_node`, `no_leader`, `depth`, `unreadable`, `parked`,
     /// `unidentified_removals` or `history_overflow`. Later releases may add kinds.

@@ -100,6 +100,14 @@ pub struct Queue {
     /// Publishes by exchange; only when a single queue is requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incoming: Option<Vec<Value>>,
+    /// The source of each key of `effective_policy_definition`, such as `policy limits`; only when a
+    /// single queue is requested, and an additive policy applies.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub effective_policy_sources: BTreeMap<String, String>,
+    /// The earlier sets of arguments that declarations may still have, oldest first; only when a single
+    /// queue is requested.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub earlier_arguments: Vec<Value>,
 }
 
 /// Reads the statistics among a queue's remaining fields. Each has a default, so a queue without

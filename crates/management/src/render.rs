@@ -145,8 +145,8 @@ pub(crate) fn topic_permission(
     }
 }
 
-pub(crate) fn policy(vhost: &VhostName, policy: &Policy) -> management_api::PolicyDetails {
-    let rendered = management_api::Policy {
+pub(crate) fn policy(vhost: &VhostName, policy: &Policy) -> management_api::Policy {
+    management_api::Policy {
         vhost: vhost.to_string(),
         name: policy.name.to_string(),
         pattern: policy.pattern.as_str().to_owned(),
@@ -154,6 +154,7 @@ pub(crate) fn policy(vhost: &VhostName, policy: &Policy) -> management_api::Poli
         definition: policy_value(&policy.definition_value()),
         priority: policy_value(&policy.priority.to_policy_value()),
         origin: (policy.origin == PolicyOrigin::File).then(|| "file".to_owned()),
-    };
-    management_api::PolicyDetails::new(rendered, policy.is_additive, policy.until_ms)
+        additive: policy.is_additive,
+        until_ms: policy.until_ms,
+    }
 }

@@ -84,7 +84,7 @@ fn the_key_causes_no_failed_login_and_does_not_help_a_named_user() {
 fn a_wrong_key_gives_no_access() {
     let server = TestServer::start();
     server.run("delete_user guest").ok();
-    let forged = serde_json::json!({"ports": [server.api.port()], "key": "wrong"});
+    let forged = serde_json::json!({"ports": [server.api.port()], "urls": [], "key": "wrong"});
     std::fs::write(server.dir().join("operator.key"), forged.to_string()).expect("a file");
     server.run("whoami").fails_with(65);
 }

@@ -57,8 +57,9 @@ fn an_api_with_only_tls_is_found_and_a_given_url_or_ca_is_still_verified() {
     assert_eq!(urls, [format!("http://{}", server.api), url.clone()]);
     // The server always has a plain listener, so that is removed from the file.
     let bytes = std::fs::read(&path).expect("the key file");
-    let key: OperatorKey = serde_json::from_slice(&bytes).expect("a key");
-    key.write_with_urls(&path, &urls[1..]).expect("written");
+    let mut key: OperatorKey = serde_json::from_slice(&bytes).expect("a key");
+    key.urls.remove(0);
+    key.write(&path).expect("written");
     run(&server, "await_online_quorum_plus_one").ok();
     run(&server, "list_vhosts --ca server.pem").fails_with(69);
     assert_ne!(run(&server, &format!("list_vhosts --url {url}")).code, 0);

@@ -15,7 +15,7 @@ use broker_core::VhostName;
 use broker_core::parameter_error::ParameterError;
 use broker_core::settings::QueueKind;
 use clap::{Args, Subcommand};
-use management_api::{ExplainedSettings, SettingHints, api_path};
+use management_api::{QueueSettings, SettingHints, api_path};
 use serde_json::json;
 use settings::{DeclaredLink, LinkFile, PolicyFiles, SettingsError};
 
@@ -273,8 +273,7 @@ fn export(context: &CommandContext, from: Option<&str>, adopts: bool) -> Result<
 
 fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
     let settings = queue.fetch(context, "settings")?;
-    context.print_response(&settings, |explained: &ExplainedSettings| {
-        let settings = &explained.effective;
+    context.print_response(&settings, |settings: &QueueSettings| {
         let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));
         let (policy, operator) = (name(&settings.policy), name(&settings.operator_policy));
         // A broker of 0.1.0 has no hints.
@@ -283,8 +282,8 @@ fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
             client.and_then(|client| client.get_as::<SettingHints>("/api/setting-hints").ok());
         let hints = hints.map(|hints| hints.policy_keys).unwrap_or_default();
         let table = setting_table::format(&settings.settings, &hints);
-        let ignored = setting_table::not_in_effect(explained, &hints);
-        let additive = setting_table::additive_policies(explained);
+        let ignored = setting_table::not_in_effect(settings, &hints);
+        let additive = setting_table::additive_policies(settings);
         format!("policy: {policy}\n{additive}operator policy: {operator}\n{table}{ignored}")
     })
 }

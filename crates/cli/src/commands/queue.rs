@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use clap::{Args, Subcommand};
-use management_api::{ConsumerLoad, QueueDiagnosis, QueueWhyWithBalance, api_path};
+use management_api::{ConsumerLoad, QueueWhy, api_path};
 use serde_json::{Value, json};
 
 use super::queue_changes;
@@ -145,8 +145,7 @@ impl QueueArgument {
     }
 }
 
-fn why_text(name: &str, diagnosis: &QueueDiagnosis) -> String {
-    let why = &diagnosis.summary.why;
+fn why_text(name: &str, why: &QueueWhy) -> String {
     let mut text = format!("{}: {}\n", escape::line(name), escape::line(&why.text));
     if let Some(next) = &why.next {
         text.push_str(&format!("  next: {}\n", escape::line(next)));
@@ -162,8 +161,8 @@ fn why_text(name: &str, diagnosis: &QueueDiagnosis) -> String {
     }
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     text + &table.to_string()
-        + &balance_text(&diagnosis.summary)
-        + &activity_text(diagnosis, now_ms)
+        + &balance_text(why)
+        + &activity_text(why, now_ms)
         + &consumers_text(&why.consumers)
 }
 
@@ -186,7 +185,7 @@ fn shown_figures(figures: &BTreeMap<String, Value>) -> Vec<(&str, &Value)> {
 }
 
 /// Says how long messages have waited, who has published, and since when all this was counted.
-fn activity_text(diagnosis: &QueueDiagnosis, now_ms: u64) -> String {
+fn activity_text(diagnosis: &QueueWhy, now_ms: u64) -> String {
     let age = |at_ms: u64| duration_ms(now_ms.saturating_sub(at_ms));
     let mut text = String::new();
     if let Some(waits) = &diagnosis.wait_times {
@@ -268,7 +267,7 @@ fn consumers_text(consumers: &[ConsumerLoad]) -> String {
 }
 
 /// Says what became of the queue's messages. It is empty if the broker does not know.
-fn balance_text(diagnosis: &QueueWhyWithBalance) -> String {
+fn balance_text(diagnosis: &QueueWhy) -> String {
     let Some(balance) = &diagnosis.message_balance else {
         return String::new();
     };
@@ -305,6 +304,7 @@ mod tests {
             "consumers": [{"consumer_tag": "c1", "channel": "x (1)", "prefetch": 1, "unacked": 1,
                            "oldest_unacked_ms": 120_000, "client_name": "billing",
                            "ack_latency_ms": 40}],
+            "publishers": [],
         });
         insta::assert_snapshot!(why_text("orders", &from_value(why).unwrap()), @r"
         orders: a consumer is stuck: tag c1 has held a message for 2 min 0 s
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn balance_marks_unrequested_removals() {
         let why = json!({
-            "verdict": "idle", "text": "", "figures": {}, "consumers": [],
+            "verdict": "idle", "text": "", "figures": {}, "consumers": [], "publishers": [],
             "message_balance": {"entered": 6, "present": 1,
                                 "removed": {"acked": 3, "delivery_limit": 2}},
             "removal_reasons": {
@@ -356,7 +356,7 @@ mod tests {
 
     #[test]
     fn rates_are_rounded_to_one_decimal() {
-        let why = json!({"verdict": "idle", "text": "", "consumers": [],
+        let why = json!({"verdict": "idle", "text": "", "consumers": [], "publishers": [],
                          "figures": {"published_per_s": 23.0 / 3.0}});
         let text = why_text("orders", &from_value(why).unwrap());
         assert!(text.ends_with("  published per s  7.7\n"), "{text}");

@@ -1,7 +1,7 @@
 //! The subcommands of `sluicectl queue` that change an existing queue: its overrides and its arguments.
 
 use clap::Args;
-use management_api::{ClientError, PolicyPlanWithConsequences, api_path};
+use management_api::{ClientError, PolicyPlan, api_path};
 use serde_json::{Value, json};
 use settings::TimeSpan;
 
@@ -170,7 +170,7 @@ impl Consent {
         } else {
             "done"
         };
-        context.print_response(&answer.json, |plan: &PolicyPlanWithConsequences| {
+        context.print_response(&answer.json, |plan: &PolicyPlan| {
             let lines = plan_lines(plan)
                 .into_iter()
                 .map(|line| format!("  {line}\n"));

@@ -5,10 +5,7 @@
 //! destination has confirmed it.
 
 use clap::{Args, ValueEnum};
-use management_api::{
-    MessageSelector, MoveBatch, MoveBatchWithAddress, MoveOutcome, MoveReport, MoveTarget,
-    MovedAddress, api_path,
-};
+use management_api::{MessageSelector, MoveBatch, MoveReport, MoveTarget, MovedAddress, api_path};
 use serde_json::json;
 
 use crate::arguments::key_value;
@@ -176,39 +173,34 @@ fn move_messages(
     let total = counts["messages"].as_u64().unwrap_or_default();
     let path = api_path(["queues", context.vhost(), queue, verb]);
     let bar = progress::bar(total, "examined", context.quiet());
-    let mut body = MoveBatchWithAddress::default();
-    body.address = address.map(|address| match address {
+    let address = address.map(|address| match address {
         Address::Own => MovedAddress::Own,
         Address::Queue => MovedAddress::Queue,
     });
-    body.batch = MoveBatch {
+    let mut request = MoveBatch {
         to,
         filter: selection.filter()?,
         rate: selection.rate,
         dry_run: selection.dry_run,
+        address,
         ..MoveBatch::default()
     };
-    let mut sum = MoveOutcome::default();
+    let mut sum = MoveReport::default();
     loop {
-        let request = &mut body.batch;
-        request.after = sum.report.last_entry;
+        request.after = sum.last_entry;
         request.limit = selection
             .limit
-            .map(|limit| limit.saturating_sub(sum.report.matched));
+            .map(|limit| limit.saturating_sub(sum.matched));
         if request.limit == Some(0) {
             break;
         }
-        let response = client.post(&path, &json!(body)).map_err(failed)?;
-        let outcome: MoveOutcome = serde_json::from_value(response)?;
-        for reason in &outcome.reasons {
-            sum.add_reason(reason);
-        }
-        let part = outcome.report;
+        let response = client.post(&path, &json!(request)).map_err(failed)?;
+        let part: MoveReport = serde_json::from_value(response)?;
         bar.inc(part.examined);
         // A message that is dead-lettered again must not be moved again.
-        body.batch.until = body.batch.until.or(part.newest_entry);
+        request.until = request.until.or(part.newest_entry);
         let more = part.more;
-        add(&mut sum.report, part);
+        add(&mut sum, part);
         if !more {
             break;
         }
@@ -225,11 +217,13 @@ fn add(sum: &mut MoveReport, part: MoveReport) {
     sum.last_entry = part.last_entry.or(sum.last_entry);
     sum.dry_run = part.dry_run;
     sum.samples.extend(part.samples);
+    for reason in &part.reasons {
+        sum.add_reason(reason);
+    }
 }
 
-fn show(context: &CommandContext, outcome: &MoveOutcome) -> Result<()> {
-    let report = &outcome.report;
-    context.print_result(&json!(outcome), || text(report))?;
+fn show(context: &CommandContext, report: &MoveReport) -> Result<()> {
+    context.print_result(&json!(report), || text(report))?;
     if report.refused > 0 {
         return Err(Failure::new(
             EX_DATAERR,
@@ -238,13 +232,13 @@ fn show(context: &CommandContext, outcome: &MoveOutcome) -> Result<()> {
                 count_of(report.refused, "messages")
             ),
         )
-        .why_each(outcome.reasons.clone())
+        .why_each(report.reasons.clone())
         .next_step(
             "inspect the source with sluicectl peek QUEUE and the destination with sluicectl \
              route",
         ));
     }
-    for reason in &outcome.reasons {
+    for reason in &report.reasons {
         context.print_status(reason);
     }
     Ok(())

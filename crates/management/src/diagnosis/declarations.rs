@@ -21,18 +21,16 @@ pub(crate) fn local(api: &Api, queue: QueueId) -> Vec<EarlierDeclarations> {
             && !own.was_refused
             && metadata.check_current_arguments(&own.declaration).is_err()
     });
-    let rendered = found.into_iter().map(|own| {
-        let mut shown = EarlierDeclarations::default();
-        shown.user = own
+    let rendered = found.into_iter().map(|own| EarlierDeclarations {
+        user: own
             .declaration
             .user
             .map(|user| user.to_string())
-            .unwrap_or_default();
-        shown.user_backend = Some(own.user_backend.to_owned());
-        shown.client = own.client;
-        shown.declarations = own.count;
-        shown.last_at_ms = to_wall_ms(own.last_at.0);
-        shown
+            .unwrap_or_default(),
+        user_backend: Some(own.user_backend.to_owned()),
+        client: own.client,
+        declarations: own.count,
+        last_at_ms: to_wall_ms(own.last_at.0),
     });
     merge(rendered.collect())
 }

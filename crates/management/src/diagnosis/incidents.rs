@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use broker_core::VhostName;
 use management_api::text::{counted, duration_ms};
-use management_api::{NodeIncident, QueueWhy};
+use management_api::{Incident, QueueWhy};
 
 use crate::base::time::{to_wall_ms, wall_ms};
 use crate::cluster::peers::{self, Query, queries};
@@ -37,11 +37,10 @@ pub(crate) fn local_lists(api: &Api, known: &[(u32, u64)]) -> Vec<IncidentList> 
 }
 
 /// Returns this node's incidents, oldest first, each with its wall time.
-pub(crate) fn own_incidents(api: &Api) -> Vec<(u64, NodeIncident)> {
+pub(crate) fn own_incidents(api: &Api) -> Vec<(u64, Incident)> {
     let node = api.broker().cluster_node().map(|_| api.node().to_owned());
     let rendered = api.broker().recent_incidents().into_iter().map(|own| {
-        let mut shown = NodeIncident::default();
-        shown.incident = render::incident(&own);
+        let mut shown = render::incident(&own);
         shown.node.clone_from(&node);
         (to_wall_ms(own.at_ms), shown)
     });
@@ -58,15 +57,12 @@ pub(crate) async fn refresh(api: &Api) {
         .partial_rows();
     let metadata = api.broker().metadata();
     copies.merge(lists, |own| {
-        metadata.vhost(&VhostName::new(&own.incident.vhost)).is_ok()
+        metadata.vhost(&VhostName::new(&own.vhost)).is_ok()
     });
 }
 
 /// Returns the known incidents that `is_wanted` selects, newest first, each with its wall time.
-pub(crate) fn select(
-    api: &Api,
-    is_wanted: impl Fn(&NodeIncident) -> bool,
-) -> Vec<(u64, NodeIncident)> {
+pub(crate) fn select(api: &Api, is_wanted: impl Fn(&Incident) -> bool) -> Vec<(u64, Incident)> {
     let mut all = api.findings().incident_copies.select(&is_wanted);
     all.extend(
         own_incidents(api)
@@ -80,7 +76,7 @@ pub(crate) fn select(
 
 /// Adds the recent consumer timeouts of a queue, under any of its leaders, to its diagnosis.
 pub(crate) fn explain_timeouts(api: &Api, vhost: &str, queue: &str, why: &mut QueueWhy) {
-    let mut found = select(api, |NodeIncident { incident, .. }| {
+    let mut found = select(api, |incident| {
         incident.kind == "delivery-timed-out" && incident.vhost == vhost && incident.queue == queue
     });
     let age_ms = |at_ms: u64| wall_ms().saturating_sub(at_ms);

@@ -8,9 +8,7 @@ use broker_core::Timestamp;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::ConsumerState;
 use management_api::text::counted;
-use management_api::{
-    Consumer, ConsumerLoad, QueueDiagnosis, QueueFlow, QueueWhy, QueueWhyWithBalance,
-};
+use management_api::{Consumer, ConsumerLoad, QueueFlow, QueueWhy};
 use serde_json::{Value, json};
 
 use super::alarms::blocking_alarms;
@@ -70,7 +68,7 @@ pub(crate) async fn diagnose(
     record: Arc<QueueRecord>,
     clients: HashMap<u64, Consumer>,
     remote: Vec<Holds>,
-) -> Result<QueueDiagnosis> {
+) -> Result<QueueWhy> {
     let main = api.broker().main_publishers(record.id);
     // The diagnosis scans the queue's consumers, so it runs on the blocking pool.
     let group = group_views::of_queue(&api, record.id);
@@ -193,25 +191,24 @@ pub(crate) async fn diagnose(
                 .to_owned(),
         );
     }
-    let mut diagnosis = QueueDiagnosis::new(QueueWhyWithBalance {
-        why: rendered,
+    Ok(QueueWhy {
         message_balance: view.as_ref().map(render::message_balance),
         removal_reasons: view
             .as_ref()
             .map(render::removal_reasons)
             .unwrap_or_default(),
-    });
-    diagnosis.wait_times = view.as_ref().and_then(render::wait_times);
-    diagnosis.counted_since_ms = view
-        .and_then(|view| view.counted_since)
-        .map(|at| to_wall_ms(at.0));
-    diagnosis.publishers_since_ms = Some(to_wall_ms(main.since.0));
-    diagnosis.publishers = main
-        .publishers
-        .into_iter()
-        .map(render::queue_publisher)
-        .collect();
-    Ok(diagnosis)
+        wait_times: view.as_ref().and_then(render::wait_times),
+        counted_since_ms: view
+            .and_then(|view| view.counted_since)
+            .map(|at| to_wall_ms(at.0)),
+        publishers_since_ms: Some(to_wall_ms(main.since.0)),
+        publishers: main
+            .publishers
+            .into_iter()
+            .map(render::queue_publisher)
+            .collect(),
+        ..rendered
+    })
 }
 
 fn queue_load(
@@ -379,5 +376,6 @@ fn render_diagnosis(load: &QueueLoad, flow: Option<QueueFlow>) -> QueueWhy {
         figures,
         consumers: load.consumers.clone(),
         flow,
+        ..QueueWhy::default()
     }
 }

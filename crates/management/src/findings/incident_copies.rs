@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use management_api::NodeIncident;
+use management_api::Incident;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub(crate) struct IncidentList {
     /// Grows with each change of the list.
     pub(crate) version: u64,
     /// Oldest first, each with its wall time.
-    pub(crate) incidents: Vec<(u64, NodeIncident)>,
+    pub(crate) incidents: Vec<(u64, Incident)>,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl IncidentCopies {
     }
 
     /// Adds lists, and then keeps only the incidents that `is_kept` selects.
-    pub(crate) fn merge(&self, lists: Vec<IncidentList>, is_kept: impl Fn(&NodeIncident) -> bool) {
+    pub(crate) fn merge(&self, lists: Vec<IncidentList>, is_kept: impl Fn(&Incident) -> bool) {
         let mut copies = self.0.lock();
         for list in lists {
             if copies
@@ -65,10 +65,7 @@ impl IncidentCopies {
         }
     }
 
-    pub(crate) fn select(
-        &self,
-        is_wanted: impl Fn(&NodeIncident) -> bool,
-    ) -> Vec<(u64, NodeIncident)> {
+    pub(crate) fn select(&self, is_wanted: impl Fn(&Incident) -> bool) -> Vec<(u64, Incident)> {
         let copies = self.0.lock();
         let all = copies.values().flat_map(|own| &own.incidents);
         all.filter(|(_, own)| is_wanted(own)).cloned().collect()
@@ -85,7 +82,7 @@ mod tests {
     use super::*;
 
     fn list(run: Run, version: u64) -> IncidentList {
-        let incidents = vec![(u64::from(run) + version, NodeIncident::default())];
+        let incidents = vec![(u64::from(run) + version, Incident::default())];
         IncidentList {
             run,
             version,

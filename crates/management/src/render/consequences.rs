@@ -22,32 +22,33 @@ pub(crate) fn consequences(
 }
 
 fn warning(found: &Warning) -> management_api::Consequence {
-    let mut shown = management_api::Consequence::default();
-    shown.kind = found.object.kind.to_owned();
-    shown.vhost = (found.object.vhost.as_ref()).map_or_else(String::new, ToString::to_string);
-    shown.name.clone_from(&found.object.name);
-    shown.text = found.to_string();
-    shown.is_warning = true;
-    shown
+    management_api::Consequence {
+        kind: found.object.kind.to_owned(),
+        vhost: (found.object.vhost.as_ref()).map_or_else(String::new, ToString::to_string),
+        name: found.object.name.clone(),
+        text: found.to_string(),
+        is_warning: true,
+        ..Default::default()
+    }
 }
 
 fn consequence(found: &Consequence, accepted: &[Loss]) -> management_api::Consequence {
     let loss = found.loss();
-    let mut shown = management_api::Consequence::default();
-    shown.kind = found.kind.to_string();
-    shown.vhost = found.vhost.to_string();
-    shown.name = found.name.to_string();
-    shown.text = format!(
-        "{} '{}' in vhost '{}' {}",
-        shown.kind,
-        shown.name,
-        shown.vhost,
-        effect_text(found)
+    let (kind, vhost, name) = (
+        found.kind.to_string(),
+        found.vhost.to_string(),
+        found.name.to_string(),
     );
-    shown.is_loss = loss.is_some();
-    shown.is_accepted = loss.as_ref().is_some_and(|loss| accepted.contains(loss));
-    shown.accept_loss = loss.as_ref().map(consent_entry);
-    shown
+    management_api::Consequence {
+        text: format!("{kind} '{name}' in vhost '{vhost}' {}", effect_text(found)),
+        kind,
+        vhost,
+        name,
+        is_loss: loss.is_some(),
+        is_warning: false,
+        is_accepted: loss.as_ref().is_some_and(|loss| accepted.contains(loss)),
+        accept_loss: loss.as_ref().map(consent_entry),
+    }
 }
 
 fn effect_text(found: &Consequence) -> String {

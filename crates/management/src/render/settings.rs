@@ -7,37 +7,30 @@ use broker_core::policy::{
 };
 use broker_core::settings::{QueueKind, SettingOrigin};
 use management_api::{
-    AdditivePolicy, ExplainedSettings, IgnoredSetting, OtherPolicy, Queue, QueueDetails,
-    QueueSetting, QueueSettings,
+    AdditivePolicy, IgnoredSetting, OtherPolicy, Queue, QueueSetting, QueueSettings,
 };
 
 use crate::state::Api;
 
 /// Returns each setting of a queue with its origin, and the values and policies that lost.
-pub(crate) fn explained_settings(api: &Api, record: &QueueRecord) -> ExplainedSettings {
-    let effective = QueueSettings {
-        settings: api
-            .broker()
-            .explain_queue(record)
-            .iter()
-            .map(setting)
-            .collect(),
-        policy: record.policy.as_deref().map(str::to_owned),
-        operator_policy: record.operator_policy.as_deref().map(str::to_owned),
-    };
+pub(crate) fn explained_settings(api: &Api, record: &QueueRecord) -> QueueSettings {
+    let settings = api.broker().explain_queue(record);
     let metadata = api.broker().metadata();
     let passed_over = metadata.passed_over_policies(record).into_iter();
-    let mut explained = ExplainedSettings::new(
-        effective,
-        metadata
+    let mut explained = QueueSettings {
+        settings: settings.iter().map(setting).collect(),
+        policy: record.policy.as_deref().map(str::to_owned),
+        operator_policy: record.operator_policy.as_deref().map(str::to_owned),
+        ignored: metadata
             .ignored_values(record)
             .iter()
             .map(ignored)
             .collect(),
-        passed_over
+        other_policies: passed_over
             .map(|policy| other_policy(&policy, record.kind))
             .collect(),
-    );
+        additive_policies: Vec::new(),
+    };
     if let Ok(vhost) = metadata.vhost(&record.vhost) {
         let applied = vhost.queue_policies(record);
         let additive = applied.iter().filter(|own| own.is_additive);
@@ -47,23 +40,21 @@ pub(crate) fn explained_settings(api: &Api, record: &QueueRecord) -> ExplainedSe
 }
 
 fn additive_policy(policy: &Policy) -> AdditivePolicy {
-    let mut rendered = AdditivePolicy::default();
-    rendered.name = policy.name.to_string();
     let key = policy
         .definition
         .keys()
         .next()
         .filter(|_| policy.is_override());
-    rendered.overrides = key.map(ToString::to_string);
-    rendered.until_ms = policy.until_ms;
-    rendered.yaml = policy.yaml_entry();
-    rendered
+    AdditivePolicy {
+        name: policy.name.to_string(),
+        overrides: key.map(ToString::to_string),
+        until_ms: policy.until_ms,
+        yaml: policy.yaml_entry(),
+    }
 }
 
 /// Adds the fields that only a single queue has.
-pub(crate) fn queue_details(api: &Api, record: &QueueRecord, queue: Queue) -> QueueDetails {
-    let mut details = QueueDetails::default();
-    details.queue = queue;
+pub(crate) fn queue_details(api: &Api, record: &QueueRecord, mut details: Queue) -> Queue {
     let earlier = record.earlier_arguments.iter();
     details.earlier_arguments = earlier.map(|own| super::table(own)).collect();
     if !record.additive_policies.is_empty() {
@@ -106,7 +97,10 @@ fn ignored(value: &IgnoredValue) -> IgnoredSetting {
             "it has no effect with this queue's type and other settings".to_owned()
         }
     };
-    IgnoredSetting::new(setting(&value.source), reason)
+    IgnoredSetting {
+        setting: setting(&value.source),
+        reason,
+    }
 }
 
 fn other_policy(policy: &PassedOver, kind: QueueKind) -> OtherPolicy {
@@ -127,5 +121,9 @@ fn other_policy(policy: &PassedOver, kind: QueueKind) -> OtherPolicy {
         PolicyScope::User => "policy",
         PolicyScope::Operator => "operator policy",
     };
-    OtherPolicy::new(kind.to_owned(), policy.name.to_string(), reason)
+    OtherPolicy {
+        kind: kind.to_owned(),
+        name: policy.name.to_string(),
+        reason,
+    }
 }

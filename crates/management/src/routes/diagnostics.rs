@@ -8,8 +8,7 @@ use axum::extract::State;
 use broker_core::metadata::QueueRecord;
 use broker_core::{VhostName, value_checks};
 use management_api::{
-    Diagnosis, ExplainedSettings, PublisherWhy, QueueDiagnosis, RouteAnswer, RouteQuestion,
-    RoutedTo,
+    Diagnosis, PublisherWhy, QueueSettings, QueueWhy, RouteAnswer, RouteQuestion, RoutedTo,
 };
 
 use super::queues::find;
@@ -33,11 +32,11 @@ pub(super) fn paths() -> RouteTable {
         .route("/diagnosis", get(diagnose_cluster).returns::<Diagnosis>())
         .route(
             "/queues/{vhost}/{queue}/why",
-            get(diagnose_queue).returns::<QueueDiagnosis>(),
+            get(diagnose_queue).returns::<QueueWhy>(),
         )
         .route(
             "/queues/{vhost}/{queue}/settings",
-            get(settings).returns::<ExplainedSettings>(),
+            get(settings).returns::<QueueSettings>(),
         )
         .route(
             "/exchanges/{vhost}/{exchange}/route",
@@ -66,15 +65,15 @@ async fn diagnose_queue(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
-) -> Result<Json<QueueDiagnosis>> {
+) -> Result<Json<QueueWhy>> {
     let vhost = VhostName::new(vhost);
     let record = find(&api, &caller, &vhost, &queue)?;
     let diagnosis = diagnose_at_leader(api.clone(), record.clone());
     let mut rendered = futures::future::join(diagnosis, incidents::refresh(&api))
         .await
         .0?;
-    incidents::explain_timeouts(&api, vhost.as_str(), &queue, &mut rendered.summary.why);
-    explain_links(&api, &caller, &record, &mut rendered.summary.why).await;
+    incidents::explain_timeouts(&api, vhost.as_str(), &queue, &mut rendered);
+    explain_links(&api, &caller, &record, &mut rendered).await;
     if !record.earlier_arguments.is_empty() {
         rendered.earlier_declarations =
             Some(queue_reports::earlier_declarations(&api, record.id).await);
@@ -94,7 +93,7 @@ async fn diagnose_queue(
     Ok(Json(rendered))
 }
 
-async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueDiagnosis> {
+async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
     if let Some(node) = api.broker().remote_leader_of(record.id) {
         let (vhost, queue) = (record.vhost.to_string(), record.name.to_string());
         if let Ok([rendered]) = peers::ask(&api, node, queries::Why { vhost, queue }).await {
@@ -106,11 +105,7 @@ async fn diagnose_at_leader(api: Api, record: Arc<QueueRecord>) -> Result<QueueD
 }
 
 /// Diagnoses a queue for a peer that received the HTTP request.
-pub(crate) async fn diagnose_for_peer(
-    api: Api,
-    vhost: &str,
-    queue: &str,
-) -> Option<QueueDiagnosis> {
+pub(crate) async fn diagnose_for_peer(api: Api, vhost: &str, queue: &str) -> Option<QueueWhy> {
     let vhost = VhostName::new(vhost);
     let record = {
         let metadata = api.broker().metadata();
@@ -121,7 +116,7 @@ pub(crate) async fn diagnose_for_peer(
 }
 
 /// Collects the queue's consumers and held channels from all nodes, and diagnoses it.
-async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueDiagnosis> {
+async fn diagnose_locally(api: Api, record: Arc<QueueRecord>) -> Result<QueueWhy> {
     let (clients, remote) = futures::future::join(
         consumers::all_with_ids(&api, ConsumerFilter::of_queue(&record)),
         queue_reports::remote_holds(&api, record.id),
@@ -135,7 +130,7 @@ async fn settings(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
-) -> Result<Json<ExplainedSettings>> {
+) -> Result<Json<QueueSettings>> {
     let record = find(&api, &caller, &VhostName::new(vhost), &queue)?;
     Ok(Json(render::explained_settings(&api, &record)))
 }

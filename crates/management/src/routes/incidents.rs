@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::response::Response;
 
 use broker_core::VhostName;
-use management_api::{Incident, IncidentCount, NodeIncident};
+use management_api::{Incident, IncidentCount};
 
 use super::RouteTable;
 use crate::access::Caller;
@@ -28,21 +28,19 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/incidents",
-            get(list)
-                .with_query(LIST_QUERY)
-                .returns_pages::<NodeIncident>(),
+            get(list).with_query(LIST_QUERY).returns_pages::<Incident>(),
         )
         .route(
             "/incidents/{vhost}",
             get(in_vhost)
                 .with_query(LIST_QUERY)
-                .returns_pages::<NodeIncident>(),
+                .returns_pages::<Incident>(),
         )
         .route(
             "/incidents/{vhost}/{queue}",
             get(in_queue)
                 .with_query(LIST_QUERY)
-                .returns_pages::<NodeIncident>(),
+                .returns_pages::<Incident>(),
         )
         .route(
             "/incident-counts",
@@ -95,10 +93,10 @@ async fn list_response(
     } else {
         Vec::from_iter(incidents::own_incidents(api).into_iter().rev())
     };
-    found.retain(|(_, own)| is_wanted(&own.incident));
+    found.retain(|(_, own)| is_wanted(own));
     query.respond(
         found,
-        |(_, own)| own.incident.queue.as_str(),
+        |(_, own)| own.queue.as_str(),
         |(_, own)| render::json(own),
     )
 }

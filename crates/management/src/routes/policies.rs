@@ -21,31 +21,31 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/policies",
-            get(list).returns_pages::<management_api::PolicyDetails>(),
+            get(list).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/policies/{vhost}",
-            get(list_of_vhost).returns_pages::<management_api::PolicyDetails>(),
+            get(list_of_vhost).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/policies/{vhost}/{policy}",
             get(one)
-                .returns::<management_api::PolicyDetails>()
+                .returns::<management_api::Policy>()
                 .put(put)
                 .delete(delete),
         )
         .route(
             "/operator-policies",
-            get(operator_list).returns_pages::<management_api::PolicyDetails>(),
+            get(operator_list).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/operator-policies/{vhost}",
-            get(operator_list_of_vhost).returns_pages::<management_api::PolicyDetails>(),
+            get(operator_list_of_vhost).returns_pages::<management_api::Policy>(),
         )
         .route(
             "/operator-policies/{vhost}/{policy}",
             get(operator_one)
-                .returns::<management_api::PolicyDetails>()
+                .returns::<management_api::Policy>()
                 .put(operator_put)
                 .delete(operator_delete),
         )
@@ -70,7 +70,7 @@ fn list_response(api: &Api, caller: &Caller, query: &ListQuery, scope: PolicySco
     )
 }
 
-fn of_vhost(vhost: &Vhost, scope: PolicyScope) -> Vec<management_api::PolicyDetails> {
+fn of_vhost(vhost: &Vhost, scope: PolicyScope) -> Vec<management_api::Policy> {
     vhost
         .policies(scope)
         .iter()

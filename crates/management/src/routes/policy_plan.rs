@@ -10,7 +10,6 @@ use broker_core::policy::{Policy, PolicyOrigin, PolicyScope};
 use broker_core::{VhostName, consequences};
 use management_api::{
     ChangedValue, Consequence, OverriddenMatch, PlannedChange, PolicyNames, PolicyPlan,
-    PolicyPlanWithConsequences,
 };
 
 use super::RouteTable;
@@ -50,14 +49,14 @@ pub(super) fn paths() -> RouteTable {
             post(user_plan)
                 .without_general_record()
                 .with_query(PLAN_QUERY)
-                .returns::<PolicyPlanWithConsequences>(),
+                .returns::<PolicyPlan>(),
         )
         .route(
             "/operator-policies/{vhost}/{policy}/plan",
             post(operator_plan)
                 .without_general_record()
                 .with_query(PLAN_QUERY)
-                .returns::<PolicyPlanWithConsequences>(),
+                .returns::<PolicyPlan>(),
         )
 }
 
@@ -67,7 +66,7 @@ async fn user_plan(
     query: ListQuery,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
-) -> Result<Json<PolicyPlanWithConsequences>> {
+) -> Result<Json<PolicyPlan>> {
     let vhost = accessible_vhost(&api, &caller, vhost)?;
     run_blocking(move || plan(&api, &vhost, PolicyScope::User, &policy, &query, &body)).await
 }
@@ -78,7 +77,7 @@ async fn operator_plan(
     query: ListQuery,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
-) -> Result<Json<PolicyPlanWithConsequences>> {
+) -> Result<Json<PolicyPlan>> {
     let vhost = accessible_vhost(&api, &caller, vhost)?;
     run_blocking(move || plan(&api, &vhost, PolicyScope::Operator, &policy, &query, &body)).await
 }
@@ -90,7 +89,7 @@ fn plan(
     name: &str,
     query: &ListQuery,
     body: &Body,
-) -> Result<Json<PolicyPlanWithConsequences>> {
+) -> Result<Json<PolicyPlan>> {
     let limit: usize = query.number("limit")?.unwrap_or(LISTED_DEFAULT);
     // Plan on a copy of the metadata, so that the lock is not held meanwhile.
     let metadata = api.broker().metadata().clone();
@@ -146,7 +145,7 @@ impl Preview {
         metadata: &Metadata,
         change: &MetadataChange,
         limit: usize,
-    ) -> Result<PolicyPlanWithConsequences> {
+    ) -> Result<PolicyPlan> {
         let Self {
             plan,
             consequences: mut listed,
@@ -168,15 +167,16 @@ impl Preview {
         }
         let overridden_count = overridden.len();
         overridden.truncate(limit);
-        let plan = PolicyPlan {
+        Ok(PolicyPlan {
             queue_count: plan.queues.len(),
             queues: first_by_name(plan.queues, limit),
             exchange_count: plan.exchanges.len(),
             exchanges: first_by_name(plan.exchanges, limit),
             overridden_count,
             overridden,
-        };
-        Ok(PolicyPlanWithConsequences::new(plan, count, listed))
+            consequence_count: count,
+            consequences: listed,
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use broker_core::policy::{PolicyForm, PolicyScope, override_name};
 use broker_core::policy_value::PolicyValue;
 use broker_core::settings::SettingOrigin;
 use broker_core::{VhostName, setting_table};
-use management_api::PolicyPlanWithConsequences;
+use management_api::PolicyPlan;
 
 use super::RouteTable;
 use super::policy_plan::{LISTED_DEFAULT, Preview};
@@ -32,24 +32,24 @@ const DURATION_MS_MAX: u64 = 10 * 365 * 86_400_000;
 /// The number of losses that a refusal lists.
 const LOSSES_LISTED_MAX: usize = 10;
 
-type Plan = Result<Json<PolicyPlanWithConsequences>>;
+type Plan = Result<Json<PolicyPlan>>;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route(
             "/queues/{vhost}/{queue}/overrides/{key}",
             put(set_override)
-                .returns::<PolicyPlanWithConsequences>()
+                .returns::<PolicyPlan>()
                 .delete(end_override)
-                .returns::<PolicyPlanWithConsequences>(),
+                .returns::<PolicyPlan>(),
         )
         .route(
             "/queues/{vhost}/{queue}/arguments",
-            put(set_arguments).returns::<PolicyPlanWithConsequences>(),
+            put(set_arguments).returns::<PolicyPlan>(),
         )
         .route(
             "/queues/{vhost}/{queue}/earlier-arguments",
-            delete(end_earlier_arguments).returns::<PolicyPlanWithConsequences>(),
+            delete(end_earlier_arguments).returns::<PolicyPlan>(),
         )
 }
 

@@ -65,7 +65,7 @@ pub(super) fn paths() -> RouteTable {
             "/queues/{vhost}/{queue}",
             get(one)
                 .with_query(HISTORY_QUERY)
-                .returns::<management_api::QueueDetails>()
+                .returns::<management_api::Queue>()
                 .put(put)
                 .delete(delete),
         )

@@ -13,8 +13,6 @@ pub(crate) struct OperatorAccess {
     /// The absolute path of the key file; `None` without a data directory.
     path: Option<PathBuf>,
     key: Mutex<OperatorKey>,
-    /// One URL for each listener of the HTTP API.
-    urls: Mutex<Vec<String>>,
 }
 
 impl OperatorAccess {
@@ -23,7 +21,6 @@ impl OperatorAccess {
         Self {
             path: data_dir.map(|dir| dir.join(KEY_FILE_NAME)),
             key: Mutex::new(OperatorKey::generate()),
-            urls: Mutex::default(),
         }
     }
 
@@ -34,10 +31,9 @@ impl OperatorAccess {
             return;
         };
         let mut key = self.key.lock();
-        let mut urls = self.urls.lock();
         key.ports.push(address.port());
-        urls.push(local_url(address, is_tls, path_prefix));
-        if let Err(error) = key.write_with_urls(path, &urls) {
+        key.urls.push(local_url(address, is_tls, path_prefix));
+        if let Err(error) = key.write(path) {
             tracing::warn!(
                 path = %path.display(),
                 %error,

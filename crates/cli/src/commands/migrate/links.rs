@@ -155,6 +155,8 @@ fn stand_ins(linked: &BTreeSet<QueueId>, target: &Queues, policies: &[Policy]) -
                 definition: Value::Object(definition.clone()),
                 priority: json!(priority),
                 origin: None,
+                additive: false,
+                until_ms: None,
             });
         }
     }
@@ -282,6 +284,8 @@ mod tests {
             definition: json!({"max-length": 5, "federation-upstream-set": "others"}),
             priority: json!(2.5),
             origin: Some("file".into()),
+            additive: false,
+            until_ms: None,
         };
         let first = stand_ins_with([Some("limits"), None], std::slice::from_ref(&original));
         assert_eq!(

@@ -1,8 +1,6 @@
 //! Describes what declaring one policy replaces.
 
-use management_api::{
-    Client, ClientError, PlannedChange, PolicyNames, PolicyPlan, PolicyPlanWithConsequences,
-};
+use management_api::{Client, ClientError, PlannedChange, PolicyNames, PolicyPlan};
 use serde_json::{Value, json};
 
 use super::plan::{consequence_line, fields_that_differ, format_setting};
@@ -42,7 +40,7 @@ impl Change {
             .collect();
         // RabbitMQ has no plans, and the `PUT` reports an invalid policy.
         let plan = client.post(&format!("{path}/plan?limit={FETCHED_MAX}"), policy);
-        let plan = plan.map(|own| serde_json::from_value::<PolicyPlanWithConsequences>(own).ok());
+        let plan = plan.map(|own| serde_json::from_value::<PolicyPlan>(own).ok());
         if let Ok(Some(plan)) = &plan {
             details.extend(plan_lines(plan));
         }
@@ -59,8 +57,8 @@ impl Change {
 }
 
 /// Lists the objects that a plan changes, and its consequences.
-pub(crate) fn plan_lines(plan: &PolicyPlanWithConsequences) -> Vec<String> {
-    let mut lines = object_lines(&plan.plan);
+pub(crate) fn plan_lines(plan: &PolicyPlan) -> Vec<String> {
+    let mut lines = object_lines(plan);
     lines.extend(
         plan.consequences
             .iter()

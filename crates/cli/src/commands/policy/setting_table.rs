@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use management_api::{AdditivePolicy, ExplainedSettings, QueueSetting, SettingHint};
+use management_api::{AdditivePolicy, QueueSetting, QueueSettings, SettingHint};
 use serde_json::Value;
 
 use crate::escape;
@@ -29,7 +29,7 @@ pub(super) fn format(settings: &[QueueSetting], hints: &[SettingHint]) -> String
 }
 
 /// Lists the additive policies, each with its end time. An override has the entry that makes it permanent.
-pub(super) fn additive_policies(explained: &ExplainedSettings) -> String {
+pub(super) fn additive_policies(explained: &QueueSettings) -> String {
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let line = |policy: &AdditivePolicy| {
         let end = match policy.until_ms.map(|at| at.checked_sub(now_ms)) {
@@ -53,7 +53,7 @@ pub(super) fn additive_policies(explained: &ExplainedSettings) -> String {
 }
 
 /// Lists the matching policies and the values that do not apply, each with the reason.
-pub(super) fn not_in_effect(explained: &ExplainedSettings, hints: &[SettingHint]) -> String {
+pub(super) fn not_in_effect(explained: &QueueSettings, hints: &[SettingHint]) -> String {
     let policies = explained.other_policies.iter();
     let policies = policies.map(|policy| {
         escape::line(&format!(

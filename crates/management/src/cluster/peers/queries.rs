@@ -9,9 +9,7 @@ use std::time::Duration;
 use bridge::{LinkId, LinkStatus};
 use broker_core::grants::AccessRequest;
 use broker_core::metadata::QueueId;
-use management_api::{
-    AuditRecord, Listener, MemoryBreakdown, NodeDisk, QueueDiagnosis, QueuedMessage,
-};
+use management_api::{AuditRecord, Listener, MemoryBreakdown, NodeDisk, QueueWhy, QueuedMessage};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -122,7 +120,7 @@ queries! {
     /// Asks which of the node's connections own these exclusive queues.
     QueueOwners (queues: Vec<QueueId>);
     /// Asks a queue's leader for its diagnosis.
-    Why { vhost: String, queue: String } => [QueueDiagnosis; 1];
+    Why { vhost: String, queue: String } => [QueueWhy; 1];
     /// Runs an operation on the messages of a queue. The reply is an HTTP status and a body.
     Forward as "Errand" (operation: Box<QueueOperation>) [query: ListQuery] => (u16, String), FORWARD_TIMEOUT;
     /// Asks a node to scan queues. The reply covers the first of them, and at least one.

@@ -28,7 +28,7 @@ pub(crate) struct QueueOperation {
     pub(crate) vhost: String,
     pub(crate) queue: String,
     pub(crate) work: QueueOperationKind,
-    /// The address that a move was asked to use. Release 0.4.0 ignores it.
+    /// The address that a move was asked to use. A node of 0.5.0 refuses it inside the batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<MovedAddress>,
 }

@@ -164,6 +164,7 @@ fn parse_request(flags: &Flags, mut body: Body) -> Result<MoveBatch> {
         limit,
         rate,
         dry_run,
+        address: None,
     };
     selection::check(&request)?;
     Ok(request)

@@ -16,9 +16,7 @@ use broker::admin::{AuditScope, MessageState, QueuedMessage};
 use broker_core::audit::Action;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::{QueueName, VhostName, moves};
-use management_api::{
-    MoveBatch, MoveBatchWithAddress, MoveOutcome, MoveSample, MoveTarget, MovedAddress,
-};
+use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget, MovedAddress};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -45,15 +43,15 @@ pub(super) fn paths() -> RouteTable {
             "/queues/{vhost}/{queue}/move",
             post(move_messages)
                 .without_general_record()
-                .accepts::<MoveBatchWithAddress>()
-                .returns::<MoveOutcome>(),
+                .accepts::<MoveBatch>()
+                .returns::<MoveReport>(),
         )
         .route(
             "/queues/{vhost}/{queue}/redrive",
             post(redrive)
                 .without_general_record()
-                .accepts::<MoveBatchWithAddress>()
-                .returns::<MoveOutcome>(),
+                .accepts::<MoveBatch>()
+                .returns::<MoveReport>(),
         )
 }
 
@@ -98,7 +96,7 @@ async fn redrive(
 fn parse_request(flags: &Flags, mut body: Body) -> Result<(MoveBatch, Option<MovedAddress>)> {
     body.0
         .insert(DRY_RUN.name.into(), flags.has(DRY_RUN).into());
-    // Taken out first, because a flattened `MoveBatch` would accept unknown keys.
+    // Taken out first, because it travels beside the batch between nodes.
     let address = body.0.remove("address").unwrap_or_default();
     let address: Option<MovedAddress> = serde_json::from_value(address)
         .map_err(|_| ApiError::bad_request("'address' must be \"own\" or \"queue\""))?;
@@ -128,7 +126,7 @@ pub(super) async fn run_move(
     api: Api,
     request: MoveBatch,
     address: Option<MovedAddress>,
-) -> Result<Json<MoveOutcome>> {
+) -> Result<Json<MoveReport>> {
     let vhost = record.vhost.clone();
     check_target(&api, &caller, &vhost, request.to.as_ref()).await?;
     let part = MoveJob {
@@ -194,7 +192,7 @@ struct SelectedMessage {
 
 impl MoveJob {
     /// Moves the next messages, in batches that are bounded by bytes.
-    async fn run(self, caller: &Caller) -> Result<MoveOutcome> {
+    async fn run(self, caller: &Caller) -> Result<MoveReport> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
         let request = &part.request;
         let (listing, queue) = (part.clone(), part.record.id);
@@ -206,12 +204,13 @@ impl MoveJob {
             .await?;
         let mut listed = VecDeque::from(messages);
         let listed_count = listed.len();
-        let mut outcome = MoveOutcome::default();
-        outcome.report.dry_run = request.dry_run;
-        outcome.report.newest_entry = newest_entry;
+        let mut outcome = MoveReport {
+            dry_run: request.dry_run,
+            newest_entry,
+            ..MoveReport::default()
+        };
         let limit = request.limit.unwrap_or(u64::MAX);
-        while !listed.is_empty() && outcome.report.matched < limit && begun.elapsed() < DURATION_MAX
-        {
+        while !listed.is_empty() && outcome.matched < limit && begun.elapsed() < DURATION_MAX {
             let (batch, bytes) = next_batch(&mut listed);
             let memory = part.api.memory().reservation();
             memory.resize(BATCH_COPIES * bytes).await?;
@@ -221,7 +220,7 @@ impl MoveJob {
             outcome = updated;
             if request.dry_run {
                 let chosen = part.permitted(caller, chosen, &mut outcome).await?;
-                let samples = &mut outcome.report.samples;
+                let samples = &mut outcome.samples;
                 let capacity = SAMPLES_MAX - samples.len();
                 samples.extend(chosen.iter().take(capacity).map(sample));
             } else if !chosen.is_empty() {
@@ -232,8 +231,8 @@ impl MoveJob {
                 part.audit(moved?);
             }
         }
-        outcome.report.more = is_partial || outcome.report.examined < listed_count as u64;
-        selection::pace(request, begun, outcome.report.moved).await;
+        outcome.more = is_partial || outcome.examined < listed_count as u64;
+        selection::pace(request, begun, outcome.moved).await;
         Ok(outcome)
     }
 
@@ -243,7 +242,7 @@ impl MoveJob {
         &self,
         caller: &Caller,
         chosen: Vec<SelectedMessage>,
-        outcome: &mut MoveOutcome,
+        outcome: &mut MoveReport,
     ) -> Result<Vec<SelectedMessage>> {
         let mut decided: HashMap<Address, bool> = HashMap::new();
         let mut permitted = Vec::new();
@@ -265,7 +264,7 @@ impl MoveJob {
             if decided[to] {
                 permitted.push(message);
             } else {
-                outcome.report.refused += 1;
+                outcome.refused += 1;
             }
         }
         Ok(permitted)
@@ -293,17 +292,16 @@ impl MoveJob {
     fn select_batch(
         &self,
         batch: Vec<QueuedMessage>,
-        mut outcome: MoveOutcome,
-    ) -> (MoveOutcome, Vec<SelectedMessage>) {
+        mut outcome: MoveReport,
+    ) -> (MoveReport, Vec<SelectedMessage>) {
         let (limit, now_ms) = (self.request.limit.unwrap_or(u64::MAX), wall_ms());
         let mut chosen = Vec::new();
         for message in batch {
-            let report = &mut outcome.report;
-            if report.matched >= limit {
+            if outcome.matched >= limit {
                 break;
             }
-            report.examined += 1;
-            report.last_entry = Some(message.entry);
+            outcome.examined += 1;
+            outcome.last_entry = Some(message.entry);
             let entries = self.request.entries.as_ref();
             let is_named = entries.is_none_or(|entries| entries.contains(&message.entry));
             if !is_named {
@@ -318,7 +316,7 @@ impl MoveJob {
             }
             let message = self.api.broker().load_message(self.record.id, message);
             if let Some(one) = self.select(&message, now_ms) {
-                report.matched += 1;
+                outcome.matched += 1;
                 chosen.push(one);
             }
         }
@@ -442,7 +440,7 @@ async fn move_selected(
     client: &mut InternalClient,
     queue: QueueId,
     chosen: &[SelectedMessage],
-    outcome: &mut MoveOutcome,
+    outcome: &mut MoveReport,
 ) -> Result<u64> {
     let entries: Vec<u64> = chosen.iter().map(|chosen| chosen.entry).collect();
     let held = client.channel().reserve_messages(queue, &entries);
@@ -471,7 +469,7 @@ async fn move_selected(
     channel.settle_reserved(queue, &moved, true);
     channel.settle_reserved(queue, &refused, false);
     channel.end_turn();
-    outcome.report.moved += moved.len() as u64;
-    outcome.report.refused += refused.len() as u64;
+    outcome.moved += moved.len() as u64;
+    outcome.refused += refused.len() as u64;
     Ok(moved.len() as u64)
 }

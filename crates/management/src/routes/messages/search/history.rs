@@ -119,19 +119,19 @@ fn render_removal(object: &Object, removal: Removal, is_certain: bool) -> FoundR
         RemovalCause::Unroutable { is_returned: true } => "unroutable, returned to the publisher",
         RemovalCause::Unroutable { is_returned: false } => "unroutable, dropped",
     };
-    let mut found = FoundRemoval::default();
-    found.object = object.kind().to_owned();
-    found.name = object.name().to_owned();
-    found.certain = is_certain;
-    found.time = to_wall_ms(removal.at.0);
-    found.messages = removal.messages;
-    found.reason = removal.cause.name().to_owned();
-    found.text = text.to_owned();
-    found.rule = removal.cause.rule().map(str::to_owned);
-    found.client = removal.client;
-    found.message_id = removal.message_id;
-    found.correlation_id = removal.correlation_id;
-    found.routing_key = removal.routing_key;
-    found.destinations = removal.destinations;
-    found
+    FoundRemoval {
+        object: object.kind().to_owned(),
+        name: object.name().to_owned(),
+        certain: is_certain,
+        time: to_wall_ms(removal.at.0),
+        messages: removal.messages,
+        reason: removal.cause.name().to_owned(),
+        text: text.to_owned(),
+        rule: removal.cause.rule().map(str::to_owned),
+        client: removal.client,
+        message_id: removal.message_id,
+        correlation_id: removal.correlation_id,
+        routing_key: removal.routing_key,
+        destinations: removal.destinations,
+    }
 }
