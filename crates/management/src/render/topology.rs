@@ -363,29 +363,8 @@ pub(crate) fn properties_key(key: &str, arguments: &amqp::Table) -> String {
             paths::form_encoded(key)
         };
     }
-    key_with_hash(key, phash2::of_table(arguments))
-}
-
-/// Returns the `properties_key` that releases up to 0.2.0 listed, which paths still accept.
-pub(crate) fn legacy_properties_key(key: &str, arguments: &amqp::Table) -> String {
-    if arguments.is_empty() {
-        return properties_key(key, arguments);
-    }
-    let mut encoded = Vec::new();
-    arguments.encode(&mut encoded);
-    key_with_hash(key, fnv1a(&encoded))
-}
-
-fn key_with_hash(key: &str, hash: u32) -> String {
-    let hash = BASE64_URL_SAFE_NO_PAD.encode(hash.to_be_bytes());
+    let hash = BASE64_URL_SAFE_NO_PAD.encode(phash2::of_table(arguments).to_be_bytes());
     format!("{}~{hash}", paths::form_encoded(key))
-}
-
-/// Computes the 32-bit FNV-1a hash, which is stable across runs and releases.
-fn fnv1a(bytes: &[u8]) -> u32 {
-    bytes.iter().fold(0x811c_9dc5, |hash, byte| {
-        (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193)
-    })
 }
 
 pub(crate) fn vhost(

@@ -150,10 +150,9 @@ impl BindingEndpoints {
         let mut bindings = vhost.bindings_to(&self.destination);
         bindings.retain(|binding| binding.source == self.source);
         candidate_keys(name).into_iter().find_map(|name| {
-            let found = bindings.iter().find(|binding| {
-                render::properties_key(&binding.key, &binding.arguments) == name
-                    || render::legacy_properties_key(&binding.key, &binding.arguments) == name
-            });
+            let found = bindings
+                .iter()
+                .find(|binding| render::properties_key(&binding.key, &binding.arguments) == name);
             found.cloned()
         })
     }
