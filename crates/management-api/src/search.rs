@@ -151,7 +151,7 @@ pub struct FoundRemoval {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct SearchGap {
-    /// `no_permission`, `silent_node`, `old_node`, `no_leader`, `depth`, `unreadable`, `parked`,
+    /// `no_permission`, `silent_node`, `no_leader`, `depth`, `unreadable`, `parked`,
     /// `unidentified_removals` or `history_overflow`. Later releases may add kinds.
     pub kind: String,
     /// The reason and the next step.

@@ -175,7 +175,7 @@ mod tests {
         SOON  1 more problem not shown
               GET /api/problems?limit=500 lists more
         SOON  node b did not report its problems
-              check its log, or finish the upgrade
+              check its log, and try again
         ");
     }
 

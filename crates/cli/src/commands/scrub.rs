@@ -58,11 +58,7 @@ impl Scrub {
             .next_step(next))
         };
         if let Some(row) = rows.iter().find(|row| row["state"] == "unknown") {
-            return failure(
-                row,
-                "did not respond",
-                "check that it runs release 0.4.0 or later, and try again",
-            );
+            return failure(row, "did not respond", "check that it runs, and try again");
         }
         match rows.iter().find(|row| wait && row["damaged"] != 0) {
             Some(row) => failure(row, "has damaged files", "run `sluicectl doctor`"),

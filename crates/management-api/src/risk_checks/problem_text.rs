@@ -33,7 +33,7 @@ pub fn omissions(problems: &Problems) -> Vec<(String, &'static str)> {
     }
     for node in &problems.unreported_nodes {
         let what = format!("node {node} did not report its problems");
-        omissions.push((what, "check its log, or finish the upgrade"));
+        omissions.push((what, "check its log, and try again"));
     }
     omissions
 }

@@ -1,8 +1,7 @@
 //! Collects what a user may see of the cluster, and runs the checks for risks on it.
 //!
 //! The checks are in `management_api::risk_checks`, because `sluicectl` runs them itself for a
-//! broker that has no route for them. They read the JSON of the API, so they also cover peers of an
-//! earlier release.
+//! broker that has no route for them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -34,7 +34,6 @@ pub(crate) struct QueueReport {
     figures: Option<QueueFigures>,
     /// Set by the node that has the connection of an exclusive queue.
     owner: Option<ConnectionDetails>,
-    #[serde(default)]
     earlier_declarations: Vec<EarlierDeclarations>,
 }
 

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replies_of_release_0_4_0_are_understood() {
+    fn the_replies_of_release_0_5_0_are_understood() {
         assert!(decodes::<Close>("[]"));
         assert!(decodes::<RunAction>("[true]"));
         assert!(decodes::<Forward>(r#"[200, "{}"]"#));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_sent_as_release_0_4_0_sends_them() {
+    fn questions_are_sent_as_release_0_5_0_sends_them() {
         fn sent(query: impl Query) -> String {
             serde_json::to_string(&query.into().question).expect("JSON")
         }
