@@ -57,7 +57,7 @@ const MODULE_ORDERS: &[(&str, &str)] = &[
     (
         "cli",
         "invocation rabbitmqadmin native rabbitmqctl commands aliases command_context arguments \
-         contexts local_node object_kinds problems earlier_advice progress queue_counts usage \
+         contexts local_node object_kinds problems progress queue_counts usage \
          private_file redact untyped terminal output input failure escape compatibility",
     ),
 ];

@@ -14,7 +14,6 @@ mod command_context;
 mod commands;
 mod compatibility;
 mod contexts;
-mod earlier_advice;
 mod escape;
 mod failure;
 mod input;

@@ -3,17 +3,13 @@
 pub(crate) use management_api::risk_checks::{description, next_step, omissions};
 use management_api::{Client, ClientError, Problems};
 
-use crate::earlier_advice::correct_problem;
 use crate::terminal::print_error;
 
-/// Returns at most `limit` problems, or `None` if the broker does not list them, as release 0.1.0.
+/// Returns at most `limit` problems, or `None` if the broker does not list them, as RabbitMQ.
 /// After any other failure it prints a warning and returns `None` too.
 pub(crate) fn fetch(client: &Client, limit: usize) -> Option<Problems> {
     match client.get_as::<Problems>(&format!("/api/problems?limit={limit}")) {
-        Ok(mut problems) => {
-            problems.items.iter_mut().for_each(correct_problem);
-            Some(problems)
-        }
+        Ok(problems) => Some(problems),
         Err(ClientError::Refused { status: 404, .. }) => None,
         Err(error) => {
             print_error(&format!("warning: failed to list the problems: {error}"));

@@ -6,8 +6,7 @@ use serde_json::Value;
 use crate::output::count_of;
 use crate::untyped::string;
 
-/// The states in which a queue's counts mean nothing. RabbitMQ and earlier releases can still
-/// report some.
+/// The states in which a queue's counts mean nothing. RabbitMQ can still report some.
 const STATES_WITHOUT_COUNTS: [&str; 4] = ["down", "crashed", "stopped", "minority"];
 
 /// Returns one of a queue's counts, or `None` if it is unknown.

@@ -1,6 +1,6 @@
 //! Reads responses as untyped JSON, in which a field that is missing or has another type is empty.
 //!
-//! This is for the responses that differ between RabbitMQ and the releases of SluiceMQ, and for
+//! This is for the responses that differ between RabbitMQ and SluiceMQ, and for
 //! those that are printed with all their fields.
 
 use serde_json::Value;

@@ -66,8 +66,7 @@ pub struct QueueDisk {
     /// Whether `queue` is the name of a delayed exchange.
     #[serde(default)]
     pub delayed_exchange: bool,
-    /// Always true: the report loads the queue. Release 0.1.0 reported false, and no sizes, for a
-    /// queue that had not been loaded since the node started.
+    /// Always true. A node of release 0.5.0 requires this field in the reports of its peers.
     pub recovered: bool,
     /// Segment files.
     pub segments: u64,

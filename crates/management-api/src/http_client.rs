@@ -335,7 +335,7 @@ impl Client {
                 // The node is starting or stopping: ask again next time.
                 return Ok(None);
             }
-            // RabbitMQ and earlier releases answer 404.
+            // RabbitMQ answers 404.
             let location =
                 serde_json::from_slice::<KeyFileLocation>(&self.read_body(path, response)?);
             self.key_file

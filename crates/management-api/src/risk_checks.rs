@@ -20,8 +20,6 @@ use crate::{DEFAULT_DEAD_LETTER_QUEUE, Diagnosis, Problem, Problems, Risk};
 pub const QUEUES_CHECKED_MAX: usize = 100;
 /// The number of current problems that are shown.
 pub const PROBLEMS_MAX: usize = 100;
-/// The global parameter in which earlier releases listed the streams that their imports skipped.
-pub const SKIPPED_STREAMS: &str = "skipped_streams";
 /// The disk alarm begins this far above the free disk space limit.
 pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 /// The widest recommended mode of the data directory.
@@ -57,7 +55,7 @@ impl Input {
         match self {
             Self::Problems => (
                 "publishers, consumers, dead letters and links",
-                "ask a node of SluiceMQ 0.2.0 or later, or check its log",
+                "check the broker's log",
             ),
             Self::Nodes => (
                 "the nodes, their resources, configuration and listeners",
@@ -65,7 +63,7 @@ impl Input {
             ),
             Self::Queues => ("the queues", "sluicectl list queues"),
             Self::AllVhosts => (
-                "earlier imports, or the queues of vhosts in which the user has no permissions",
+                "the queues of vhosts in which the user has no permissions",
                 "ask as an administrator",
             ),
         }
@@ -85,8 +83,6 @@ pub struct BrokerSnapshot {
     pub queues: Value,
     /// The number of all queues that the user may see.
     pub queue_count: u64,
-    /// The value of the parameter [`SKIPPED_STREAMS`].
-    pub skipped_streams: Value,
     /// Whether the user is the stored user `guest`.
     pub is_guest: bool,
     /// What could not be read, and why.
@@ -130,9 +126,6 @@ impl BrokerSnapshot {
             check_partitions(node, &mut add);
             check_data_dir(node, &mut add);
             check_configuration(node, &mut add);
-        }
-        for stream in items(&self.skipped_streams) {
-            check_skipped_stream(stream, &mut add);
         }
         if items(&self.nodes).count() == 1 {
             let what = "there is only one node: if it fails, the service is unavailable";
@@ -319,19 +312,6 @@ fn check_configuration(node: &Value, add: &mut impl FnMut(&str, String, &str)) {
             "correct the configuration, then run sluicemq check-config",
         );
     }
-}
-
-fn check_skipped_stream(stream: &Value, add: &mut impl FnMut(&str, String, &str)) {
-    let name = stream["name"].as_str().unwrap_or_default();
-    let vhost = stream["vhost"].as_str().unwrap_or_default();
-    let what = format!(
-        "stream '{name}' in vhost '{vhost}' was skipped by an import of an earlier release"
-    );
-    let next = format!(
-        "declare it with its bindings; when all skipped streams exist, run \
-         `sluicectl clear_global_parameter {SKIPPED_STREAMS}`"
-    );
-    add(Risk::NOW, what, &next);
 }
 
 fn check_retention(stream: &Value, add: &mut impl FnMut(&str, String, &str)) {

@@ -39,7 +39,6 @@ for name in --help "a'; exit 9; \$HOME *" $'tab\t\342\200\256'; do
     sluicectl publish --vhost="-it's" --key="$name" body
     sluicectl queue pause --vhost="-it's" -- "$name"
 done
-sluicectl set_global_parameter skipped_streams '[{"name": "audit", "vhost": "/"}]'
 chmod 0755 .
 "#;
 
@@ -57,7 +56,7 @@ const LASTING: [&str; 8] = [
     "user guest exists",
 ];
 /// The findings that their command ends.
-const ENDED: [&str; 3] = ["is paused", "was skipped", "has mode 0755"];
+const ENDED: [&str; 2] = ["is paused", "has mode 0755"];
 
 /// Where the advice is written, relative to `crates`.
 const SOURCES: [&str; 5] = [
@@ -128,12 +127,7 @@ fn commands_in_source(path: &Path) -> Vec<String> {
 
 /// Returns what no advice may change.
 fn state(server: &TestServer) -> Vec<Value> {
-    let mut definitions = server.get("/api/definitions");
-    let parameters = definitions["global_parameters"].as_array_mut();
-    parameters
-        .expect("a list")
-        .retain(|parameter| parameter["name"] != "skipped_streams");
-    let mut state = vec![definitions];
+    let mut state = vec![server.get("/api/definitions")];
     for queue in server.get("/api/queues").as_array().expect("a list") {
         let text = |key: &str| queue[key].as_str().expect("a name");
         let path = api_path(["queues", text("vhost"), text("name")]);
@@ -201,7 +195,7 @@ fn every_suggested_command_keeps_messages_policies_and_settings() {
         let mut rests = printed
             .iter()
             .filter_map(|line| line.strip_prefix(&command));
-        let values = [" '", " 0750 ", " skipped_streams"];
+        let values = [" '", " 0750 "];
         let has_run =
             rests.any(|rest| rest.is_empty() || values.iter().any(|value| rest.starts_with(value)));
         assert!(

@@ -53,20 +53,6 @@ fn an_import_names_what_it_created_and_skipped() {
 }
 
 #[test]
-fn doctor_names_the_streams_that_an_earlier_import_skipped() {
-    let server = start_server();
-    server.run("definitions import d.json").ok();
-    // Releases without streams left this parameter.
-    let skipped = r#"set_global_parameter skipped_streams [{"name":"audit","vhost":"/"}]"#;
-    server.run(skipped).ok();
-    let shown = server.run("doctor").ok();
-    assert!(shown.contains("stream 'audit'"), "{shown}");
-    assert!(!shown.contains("policy 'link' in"), "{shown}");
-    server.run("clear_global_parameter skipped_streams").ok();
-    assert!(!server.run("doctor").ok().contains("stream 'audit'"));
-}
-
-#[test]
 fn setting_an_invalid_shovel_is_refused_with_the_reason() {
     let server = TestServer::start();
     for line in ["set_parameter shovel s {}", "declare parameter shovel s {}"] {

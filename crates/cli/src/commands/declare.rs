@@ -492,7 +492,7 @@ impl Declare {
         let client = context.client()?;
         let failed = |error| Failure::from(error).while_doing(&format!("declare {what}"));
         if body["additive"] == true {
-            policy::require_release_0_5_0(context, "an additive policy")?;
+            policy::require_additive_policies(context)?;
         }
         let (is_unchanged, details) = match &self.what {
             // The broker refuses a declaration that differs from the existing object.

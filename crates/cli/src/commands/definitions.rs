@@ -135,7 +135,7 @@ pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
             .while_doing(&format!("import {file}"))
             .next_step(format!("sluicectl definitions diff {file}"))
     })?;
-    // RabbitMQ and earlier releases send no report.
+    // RabbitMQ sends no report.
     if response.is_null() {
         context.print_status(format!(
             "sent {}; the broker did not report what it imported",
@@ -184,7 +184,7 @@ fn dry_run(context: &CommandContext, file: &str) -> Result<()> {
     let path = path_below(context, "import-plan");
     let plan: ImportPlan = match context.client()?.post(&path, &definitions) {
         Ok(plan) => serde_json::from_value(plan)?,
-        // RabbitMQ and earlier releases cannot plan an import.
+        // RabbitMQ cannot plan an import.
         Err(ClientError::Refused {
             status: 404 | 405, ..
         }) => return Ok(()),
@@ -265,7 +265,7 @@ fn diff(context: &CommandContext, in_file: &Value) -> Result<usize> {
         comparison::omit_access_of_importer(&mut on_broker, in_file, &caller["name"]);
     }
     let mut differences = differences(&on_broker, &comparison::with_defaults(in_file), cell);
-    // RabbitMQ and earlier releases cannot plan an import.
+    // RabbitMQ cannot plan an import.
     let plan = (!differences.is_empty()).then(|| {
         context
             .client()

@@ -122,11 +122,6 @@ impl Disk {
             "VHOST", "QUEUE", "LIVE", "DEAD", "JOURNAL", "PAGED", "SEGMENTS",
         ]);
         for queue in queues {
-            let segments = if queue.recovered {
-                queue.segments.to_string()
-            } else {
-                "not loaded yet".to_owned()
-            };
             table.push([
                 queue.vhost.clone(),
                 queue.queue.clone(),
@@ -134,7 +129,7 @@ impl Disk {
                 bytes(queue.dead_bytes),
                 bytes(queue.journal_bytes),
                 bytes(queue.paged_bytes),
-                segments,
+                queue.segments.to_string(),
             ]);
         }
         let mut parts = vec![
@@ -297,7 +292,7 @@ mod tests {
                      "entry": 9, "published": "2026-01-01T00:00:00Z", "state": "unacked",
                      "channel": "1.2.3.4:5 -> 6.7.8.9:5672 (1)", "consumer_tag": "c1",
                      "held_since": "2026-01-02T00:00:00Z"}]},
-                {"vhost": "/", "queue": "cold", "recovered": false, "segments": 1, "live_bytes": 0,
+                {"vhost": "/", "queue": "cold", "recovered": true, "segments": 1, "live_bytes": 0,
                  "dead_bytes": 0, "journal_bytes": 0, "paged_bytes": 0, "pinned_by": []}],
         });
         let shown = Disk {
@@ -315,8 +310,8 @@ mod tests {
         growth       1.0 MiB/s, publishers will be blocked in 1 h 23 min
 
         VHOST  QUEUE   LIVE     DEAD      JOURNAL  PAGED  SEGMENTS
-        /      orders  2.0 KiB  17.2 MiB  512 B    0 B    2
-        /      cold    0 B      0 B       0 B      0 B    not loaded yet
+        /      orders  2.0 KiB  17.2 MiB  512 B    0 B           2
+        /      cold    0 B      0 B       0 B      0 B           1
 
         QUEUE   SEGMENT  LIVE   DEAD     OLDEST ENTRY  PUBLISHED             STATE    HELD BY                              SINCE
         orders        2  300 B  8.6 MiB             9  2026-01-01T00:00:00Z  unacked  c1 on 1.2.3.4:5 -> 6.7.8.9:5672 (1)  2026-01-02T00:00:00Z

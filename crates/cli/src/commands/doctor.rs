@@ -1,14 +1,11 @@
 //! `sluicectl doctor`: prints the broker's diagnosis, most severe first, each with a next step.
 
 use clap::Args;
-use management_api::risk_checks::{
-    BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CHECKED_MAX, SKIPPED_STREAMS,
-};
+use management_api::risk_checks::{BrokerSnapshot, Input, QUEUES_CHECKED_MAX};
 use management_api::{Client, ClientError, Diagnosis, Risk};
 use serde_json::{Value, json};
 
 use crate::command_context::CommandContext;
-use crate::earlier_advice;
 use crate::escape;
 use crate::failure::{Result, is_not_found};
 use crate::output::Format;
@@ -21,14 +18,10 @@ pub(crate) struct Doctor {}
 impl Doctor {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         let client = context.client()?;
-        let mut diagnosis = match client.get_as::<Diagnosis>("/api/diagnosis") {
+        let diagnosis = match client.get_as::<Diagnosis>("/api/diagnosis") {
             Err(ClientError::Refused { status: 404, .. }) => snapshot(client)?.diagnose(),
             response => response?,
         };
-        diagnosis
-            .risks
-            .iter_mut()
-            .for_each(earlier_advice::correct_risk);
         match context.format() {
             Format::Table => print(&text(&diagnosis.risks)),
             _ => {
@@ -41,7 +34,7 @@ impl Doctor {
     }
 }
 
-/// Reads what the checks need from a broker that does not run them: release 0.2.0 or RabbitMQ.
+/// Reads what the checks need from RabbitMQ, which does not run them.
 fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
     let mut overview = client.get("/api/overview")?;
     let me = client.get("/api/whoami")?;
@@ -55,13 +48,7 @@ fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
         is_guest: me["name"] == "guest" && !lacks_guest(),
         ..BrokerSnapshot::default()
     };
-    match client.get_as(&format!("/api/problems?limit={PROBLEMS_MAX}")) {
-        Ok(problems) => snapshot.problems = Some(problems),
-        Err(error) if is_not_found(&error) => {
-            snapshot.lacks(Input::Problems, "the broker has no list of problems");
-        }
-        Err(error) => snapshot.lacks(Input::Problems, &error.to_string()),
-    }
+    snapshot.lacks(Input::Problems, "the broker has no list of problems");
     match client.get("/api/nodes") {
         Ok(nodes) => snapshot.nodes = nodes,
         Err(error) => snapshot.lacks(Input::Nodes, &error.to_string()),
@@ -79,12 +66,6 @@ fn snapshot(client: &Client) -> Result<BrokerSnapshot> {
     // The tags are a list, or one string in older versions of RabbitMQ.
     if !me["tags"].to_string().contains("administrator") {
         snapshot.lacks(Input::AllVhosts, "the user is not an administrator");
-        return Ok(snapshot);
-    }
-    match client.get(&format!("/api/global-parameters/{SKIPPED_STREAMS}")) {
-        Ok(mut parameter) => snapshot.skipped_streams = parameter["value"].take(),
-        Err(error) if is_not_found(&error) => {}
-        Err(error) => snapshot.lacks(Input::AllVhosts, &error.to_string()),
     }
     Ok(snapshot)
 }
@@ -148,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_brokers_problems_replace_the_checks_for_older_brokers() {
+    fn the_brokers_problems_replace_the_checks_of_the_node_list() {
         let alarm = Problem {
             summary: "node a is blocking all publishers".into(),
             cause: "disk alarm".into(),

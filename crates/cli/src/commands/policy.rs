@@ -25,7 +25,7 @@ use super::definitions;
 use super::queue::QueueArgument;
 use crate::command_context::CommandContext;
 use crate::escape;
-use crate::failure::{EX_DATAERR, Failure, Result};
+use crate::failure::{EX_DATAERR, Failure, Result, optional};
 use crate::output::count_of;
 use crate::terminal::{print, print_error};
 
@@ -196,17 +196,13 @@ fn check(context: &CommandContext, file: &Path, fails_on_warning: bool) -> Resul
 
 fn apply(context: &CommandContext, file: &Path, prune: bool, accepts_loss: bool) -> Result<()> {
     let mut files = read(file)?;
-    let objects = files.state.objects.as_ref();
-    if objects.is_some_and(|own| !own.changeable_queues.is_empty()) {
-        require_release_0_5_0(context, "`change_arguments`")?;
-    }
     if files
         .state
         .policies
         .iter()
         .any(|own| own.policy.has_additive_fields())
     {
-        require_release_0_5_0(context, "an additive policy")?;
+        require_additive_policies(context)?;
     }
     let prunes = prune || files.state.objects.as_ref().is_some_and(|own| own.prune);
     if prunes && !files.blank_files.is_empty() {
@@ -221,18 +217,16 @@ fn apply(context: &CommandContext, file: &Path, prune: bool, accepts_loss: bool)
     plan::apply(context, file, files, accepts_loss)
 }
 
-/// Refuses to send a field to a broker that would ignore it.
-pub(super) fn require_release_0_5_0(context: &CommandContext, what: &str) -> Result<()> {
-    let overview = context.client()?.get("/api/overview")?;
-    let version = overview["product_version"].as_str().unwrap_or_default();
-    let numbers = Vec::from_iter(version.split('.').map_while(|own| own.parse::<u32>().ok()));
-    if overview["product_name"] == "SluiceMQ" && numbers[..] >= [0, 5][..] {
+/// Refuses to send an additive policy to RabbitMQ, which would store it as an ordinary one.
+pub(super) fn require_additive_policies(context: &CommandContext) -> Result<()> {
+    // The product's name does not tell, because a node can identify as RabbitMQ.
+    if optional(context.client()?.get("/api/setting-hints"))?.is_some() {
         return Ok(());
     }
     Err(
-        Failure::new(EX_DATAERR, format!("the broker would ignore {what}"))
-            .why("it needs SluiceMQ 0.5.0")
-            .next_step("upgrade the broker"),
+        Failure::new(EX_DATAERR, "the broker has no additive policies")
+            .why("it is not SluiceMQ, and would store an ordinary policy")
+            .next_step("check --url, or add the keys to an ordinary policy"),
     )
 }
 
@@ -276,7 +270,7 @@ fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
     context.print_response(&settings, |settings: &QueueSettings| {
         let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));
         let (policy, operator) = (name(&settings.policy), name(&settings.operator_policy));
-        // A broker of 0.1.0 has no hints.
+        // Without hints, the values are shown without units.
         let client = context.client().ok();
         let hints =
             client.and_then(|client| client.get_as::<SettingHints>("/api/setting-hints").ok());

@@ -1,5 +1,5 @@
 //! Finds problems in the lists of nodes and queues, in case the broker's own list lacks them.
-//! Release 0.1.0 has no such list, and a node may fail to report its part.
+//! RabbitMQ has no such list, and a node may fail to report its part.
 
 use serde_json::Value;
 

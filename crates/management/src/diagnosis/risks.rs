@@ -9,9 +9,7 @@ use std::sync::Arc;
 use broker_core::desired_state::spent_consents;
 use broker_core::metadata::QueueRecord;
 use broker_core::{VhostName, consequences, unknown_arguments};
-use management_api::risk_checks::{
-    BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CHECKED_MAX, SKIPPED_STREAMS,
-};
+use management_api::risk_checks::{BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CHECKED_MAX};
 use management_api::{Diagnosis, Listener, Risk};
 use serde_json::Value;
 
@@ -54,9 +52,7 @@ pub(crate) async fn diagnose(
             }
             None => seen.lacks(Input::Nodes, "the user lacks the tag monitoring"),
         }
-        if caller.is_administrator() {
-            seen.skipped_streams = skipped_streams(&api);
-        } else {
+        if !caller.is_administrator() {
             seen.lacks(Input::AllVhosts, "the user is not an administrator");
         }
         let mut diagnosis = seen.diagnose();
@@ -142,14 +138,6 @@ fn add_warnings(api: &Api, caller: &Caller, risks: &mut Vec<Risk>) {
         });
     let at = risks.partition_point(|own| [Risk::NOW, Risk::SOON].contains(&own.grade.as_str()));
     risks.splice(at..at, warnings.chain(spent).take(WARNINGS_MAX));
-}
-
-fn skipped_streams(api: &Api) -> Value {
-    let metadata = api.broker().metadata();
-    let stored = metadata
-        .global_parameters()
-        .find(|(name, _)| *name == SKIPPED_STREAMS);
-    stored.map_or(Value::Null, |(_, value)| render::policy_value(value))
 }
 
 /// Renders the caller's queues with the most ready messages. Also returns the number of all.

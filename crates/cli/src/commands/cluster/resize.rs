@@ -7,16 +7,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use broker_core::metadata::{GroupId, NodeId};
-use broker_core::placement::{Placement, Zones, spread};
 use clap::Subcommand;
-use management_api::{ReplicaGroup, api_path};
+use management_api::api_path;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{forget, join, split_node};
 use crate::command_context::CommandContext;
-use crate::failure::{EX_DATAERR, EX_TEMPFAIL, EX_UNAVAILABLE, Failure, Result, optional};
+use crate::failure::{EX_DATAERR, EX_TEMPFAIL, EX_UNAVAILABLE, Failure, Result};
 use crate::untyped::{elements, string};
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(3_600);
@@ -55,7 +53,6 @@ pub(crate) enum Resize {
 
 #[derive(Deserialize)]
 struct Status {
-    supported: bool,
     target: Vec<u64>,
     spreading: bool,
     leaving: bool,
@@ -168,9 +165,6 @@ impl Resizing<'_> {
 
     fn check(&self) -> Result<()> {
         let (_, leaving) = self.retry(|| self.nodes())?;
-        if !self.retry(|| self.status())?.supported {
-            return Err(earlier_release());
-        }
         self.check_classic_queues(&leaving)
     }
 
@@ -189,11 +183,7 @@ impl Resizing<'_> {
     }
 
     fn status(&self) -> Result<Status> {
-        self.status_if_known()?.ok_or_else(earlier_release)
-    }
-
-    fn status_if_known(&self) -> Result<Option<Status>> {
-        optional(self.context.client()?.get_as(RESIZE_PATH))
+        Ok(self.context.client()?.get_as(RESIZE_PATH)?)
     }
 
     /// Returns the cluster's nodes that stay, and those that leave.
@@ -248,13 +238,7 @@ impl Resizing<'_> {
 
     /// Waits until the wanted nodes run, and has the cluster spread the replicas over them.
     fn move_replicas(&self) -> Result<()> {
-        let status = self.retry(|| {
-            self.require_wanted_nodes()?;
-            self.status_if_known()
-        })?;
-        if status.is_none_or(|status| !status.supported) {
-            return self.set_members_of_groups();
-        }
+        self.retry(|| self.require_wanted_nodes())?;
         let entries = self
             .wanted
             .iter()
@@ -274,56 +258,6 @@ impl Resizing<'_> {
             status if status.spreading => Err(status.unfinished()),
             _ => Ok(()),
         })
-    }
-
-    /// Moves the replicas of a cluster with a node of release 0.3.0, which cannot do that by itself.
-    fn set_members_of_groups(&self) -> Result<()> {
-        let (staying, leaving) = self.retry(|| self.nodes())?;
-        let current = self.retry(|| self.placement(staying.iter().chain(&leaving)))?;
-        let wanted = self.wanted.keys().copied().map(NodeId).collect();
-        for (group, members) in spread(&current, &wanted, &Zones::default()) {
-            if current[&group] == members {
-                continue;
-            }
-            let chosen = staying
-                .iter()
-                .filter(|node| members.contains(&NodeId(node.number)));
-            let body = json!({"nodes": Vec::from_iter(chosen.map(|node| &node.name))});
-            let path = api_path(["cluster", "groups", &group.0.to_string(), "members"]);
-            self.retry(|| {
-                self.require_wanted_nodes()?;
-                // The broker answers 400 while a new member still catches up.
-                let moved = self.context.client()?.put(&path, &body);
-                moved.map_err(|error| match Failure::from(error) {
-                    failure if failure.is_refusal => not_yet(failure.summary()),
-                    failure => failure,
-                })
-            })?;
-            self.context
-                .print_status(format!("replica group {}: moved", group.0));
-        }
-        Ok(())
-    }
-
-    fn placement<'n>(&self, nodes: impl Iterator<Item = &'n Node>) -> Result<Placement> {
-        let ids = BTreeMap::from_iter(nodes.map(|node| (&node.name, NodeId(node.number))));
-        let groups: Vec<ReplicaGroup> = self.context.client()?.get_as("/api/cluster/groups")?;
-        let mut placement = Placement::new();
-        // Every node is a member of group 0, which holds the metadata.
-        for group in groups.into_iter().filter(|group| group.group != 0) {
-            let members = group
-                .members
-                .iter()
-                .map(|member| ids.get(&member.node).copied());
-            let (Some(members), Some(_)) = (members.collect(), &group.leader) else {
-                return Err(not_yet(format!(
-                    "replica group {} has no leader, or a member that has left",
-                    group.group
-                )));
-            };
-            placement.insert(GroupId(group.group), members);
-        }
-        Ok(placement)
     }
 
     /// Fails unless all wanted nodes are running members.
@@ -374,11 +308,6 @@ impl Resizing<'_> {
 fn not_yet(what: String) -> Failure {
     Failure::new(EX_TEMPFAIL, what)
         .next_step("check sluicectl cluster nodes, and repeat the command")
-}
-
-fn earlier_release() -> Failure {
-    refusal("a node runs an earlier release")
-        .next_step("finish the upgrade first, or use cluster resize prepare and finish")
 }
 
 fn refusal(why: impl Into<String>) -> Failure {

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::Metadata;
 use management_api::definitions::LISTS;
-use management_api::risk_checks::SKIPPED_STREAMS;
 use management_api::{ImportItem, ImportPlan, ImportReport, SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::{Value, json};
 
@@ -20,11 +19,10 @@ use super::names;
 use super::queues::{Exclusion, QueueId, Queues, id_of, is_internal};
 
 /// Global parameters that describe the source itself. Federation needs distinct cluster names.
-const PARAMETERS_OF_BROKER: [&str; 4] = [
+const PARAMETERS_OF_BROKER: [&str; 3] = [
     Metadata::CLUSTER_NAME,
     "internal_cluster_id",
     Metadata::DEFINITIONS_HASH,
-    SKIPPED_STREAMS,
 ];
 
 /// Arguments that a quorum queue refuses, and that make no difference to clients.

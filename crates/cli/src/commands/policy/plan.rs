@@ -37,20 +37,6 @@ pub(super) fn has_warnings(file: &Path, count: usize) -> Failure {
     Failure::new(EX_DATAERR, what).next_step("correct the files, or leave out --fail-on-warning")
 }
 
-/// Warns of keys that the broker has ignored. Its plan then has no count of adopted objects.
-fn warn_of_ignored_keys(file: &Path, files: &PolicyFiles, plan: &Value) {
-    let objects = files.state.objects.as_ref();
-    if plan["to_adopt"].is_null()
-        && objects.is_some_and(|own| own.adopt || !own.external.is_empty())
-    {
-        let what = format!(
-            "the broker has ignored `adopt` and `external` in {}",
-            file.display()
-        );
-        print_error(&format!("warning: {what}; they need SluiceMQ 0.5.0"));
-    }
-}
-
 fn post_plan(context: &CommandContext, files: &PolicyFiles, owner: Option<Owner>) -> Result<Value> {
     let query = match owner {
         Some(Owner::Broker) => "?owner=broker",
@@ -59,18 +45,6 @@ fn post_plan(context: &CommandContext, files: &PolicyFiles, owner: Option<Owner>
     };
     let path = format!("{}{query}", api_path(["policy-files", "plan"]));
     Ok(context.client()?.post(&path, &json!(files.state))?)
-}
-
-fn too_old(file: &Path) -> Failure {
-    Failure::new(
-        EX_DATAERR,
-        format!(
-            "the broker cannot plan or apply {} in this way",
-            file.display()
-        ),
-    )
-    .why("policy files of version 2 and the options of `plan` need SluiceMQ 0.4.0")
-    .next_step("upgrade the broker")
 }
 
 /// Requests a plan. A password that is not available here counts as unchanged.
@@ -102,12 +76,7 @@ fn request(
         inserted.map_err(|why| missing_secrets(file, vec![why]))?;
         files = with_secrets;
     }
-    let plan = post_plan(context, &files, owner).map_err(failed)?;
-    if plan["owner"].is_null() && (files.state.objects.is_some() || owner.is_some()) {
-        return Err(too_old(file));
-    }
-    warn_of_ignored_keys(file, &files, &plan);
-    Ok(plan)
+    post_plan(context, &files, owner).map_err(failed)
 }
 
 fn missing_secrets(file: &Path, errors: Vec<String>) -> Failure {
@@ -148,9 +117,6 @@ pub(super) fn plan(
         for entry in losses.iter().filter_map(|own| own.accept_loss.as_ref()) {
             context.print_status(format!("  - {entry}"));
         }
-    }
-    if fail_on.loss && plan["owner"].is_null() {
-        return Err(too_old(file));
     }
     if fail_on.loss && !losses.is_empty() {
         let what = format!("{} would destroy stored messages", file.display());
@@ -225,13 +191,6 @@ pub(super) fn apply(
         .post(&path, &json!(files.state))
         .map_err(|error| match error {
             ClientError::Refused {
-                status: 404 | 405, ..
-            } if post_plan(context, &PolicyFiles::default(), None)
-                .is_ok_and(|own| own["owner"].is_null()) =>
-            {
-                too_old(file)
-            }
-            ClientError::Refused {
                 status: 412,
                 reason,
                 ..
@@ -240,7 +199,6 @@ pub(super) fn apply(
                 .next_step("correct the files, or repeat the command with --accept-loss"),
             other => Failure::from(other).while_doing(&format!("apply {}", file.display())),
         })?;
-    warn_of_ignored_keys(file, &files, &plan);
     let text = changes_text(&plan) + &adoption_text(&plan);
     if text.is_empty() {
         context.print_status("nothing to change");
