@@ -57,12 +57,6 @@ pub fn version(version: &str, commit: Option<&str>) -> String {
     }
 }
 
-/// Returns the [`version`] that made a backup, given what its `backup.json` records. Release 0.2.0
-/// recorded `0.1.0`, and release 0.1.0 could not make backups.
-pub fn backup_version(release: &str, commit: Option<&str>) -> String {
-    version(if release == "0.1.0" { "0.2.0" } else { release }, commit)
-}
-
 /// Quotes a word for a command that the reader may paste into a shell.
 pub fn shell_quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))

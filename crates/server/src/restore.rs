@@ -6,10 +6,10 @@ use std::path::Path;
 
 use broker::RestoreAs;
 use broker_core::metadata::Parameter;
-use management_api::text::backup_version;
 use settings::Sources;
 
 use crate::failure::Failure;
+use crate::migrate::backup_version;
 use crate::{accept_loss, wiring};
 
 pub(crate) fn run(

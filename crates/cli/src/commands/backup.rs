@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::HumanBytes;
-use management_api::text::backup_version;
+use management_api::text::version;
 use serde_json::Value;
 
 use crate::command_context::CommandContext;
@@ -134,10 +134,7 @@ fn version_in(head: &[u8]) -> Option<String> {
     let json = serde_json::Deserializer::from_slice(head.get(TAR_HEADER_BYTES..)?);
     let description = json.into_iter::<Value>().next()?.ok()?;
     let field = |key: &str| description.get(key).map(|value| cell(Some(value)));
-    Some(backup_version(
-        &field("release")?,
-        field("commit").as_deref(),
-    ))
+    Some(version(&field("release")?, field("commit").as_deref()))
 }
 
 /// Makes the file durable under its final name.
@@ -160,7 +157,7 @@ mod tests {
         };
         let current = version(r#"{"release": "0.3.0", "commit": "0123abcd"}"#);
         assert_eq!(current.as_deref(), Some("0.3.0 (0123abcd)"));
-        assert_eq!(version(r#"{"release": "0.1.0"}"#).as_deref(), Some("0.2.0"));
+        assert_eq!(version(r#"{"release": "0.5.0"}"#).as_deref(), Some("0.5.0"));
         assert_eq!(version(r#"{"release": "#), None);
         assert_eq!(version_in(b"short"), None);
     }

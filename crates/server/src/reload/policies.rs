@@ -18,7 +18,7 @@ use super::fingerprints::policies_fingerprint;
 use super::policy_memory;
 use super::{Reloader, display_paths, missing_vhosts};
 use crate::revisions::{Contents, FileSet, Revision};
-use crate::{config_warnings, links};
+use crate::{config_warnings, links, migrate};
 
 const REFUSED: &str = "failed to apply the policy files; policies are unchanged";
 
@@ -205,10 +205,8 @@ impl Reloader<'_> {
             }
             Err(error) => return Err(error),
         };
-        // Releases before 0.4.0 did not read these files, so nobody may have meant them to apply.
-        let is_yml = |file: &PathBuf| file.extension().is_some_and(|own| own == "yml");
         let broker = &self.components.broker;
-        if broker.metadata().is_newly_upgraded() && files.files.iter().any(is_yml) {
+        if migrate::adds_policy_files(&broker.metadata(), &files.files) {
             let recorded = consent::record_version(broker, true).await;
             recorded.map_err(|why| SettingsError::not_loaded(Path::new("policies.path"), why))?;
         }
