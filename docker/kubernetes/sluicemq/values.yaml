@@ -30,13 +30,11 @@ scaling:
   # How long each pod after the third delays its stop, to learn whether the cluster shrinks. It must
   # cover the time that Kubernetes takes to update a mounted ConfigMap.
   noticeSeconds: 90
-  # Run `sluicectl cluster resize` in two jobs around every upgrade. Only images up to 0.3 need that.
-  runJobs: false
-  # The administrator that jobs log in as, if not that of `auth`, and the Secret with its password
-  # under auth.existingSecretPasswordKey.
+  # The administrator that the job `check` logs in as, if not that of `auth`, and the Secret with its
+  # password under auth.existingSecretPasswordKey.
   username: ""
   existingPasswordSecret: ""
-  # The time limit of each job, and of a leaving pod's handover.
+  # The time limit of that job, and of a leaving pod's handover.
   timeoutSeconds: 3600
 
 nameOverride: ""

@@ -14,7 +14,7 @@ global: [storageClass, compatibility]
 global.compatibility: [openshift]
 global.compatibility.openshift: [adaptSecurityContext]
 image: [repository, tag, pullPolicy, pullSecrets]
-scaling: [runJobs, username, existingPasswordSecret, timeoutSeconds, noticeSeconds]
+scaling: [username, existingPasswordSecret, timeoutSeconds, noticeSeconds]
 auth: [username, password, existingPasswordSecret, existingSecretPasswordKey, erlangCookie,
   existingErlangSecret, existingSecretErlangKey, previousErlangCookie,
   existingSecretPreviousErlangKey, tls]
@@ -45,7 +45,9 @@ metrics.prometheusRule: [enabled, labels]
 {{- $path := list $parent $key | compact | join "." -}}
 {{- /* A parent chart shares its global values, and switches this chart with `enabled`. */ -}}
 {{- $isOfParent := and $isSubchart (or (hasPrefix "global" $parent) (eq $path "enabled")) -}}
-{{- if not (or (has $key $known) $isOfParent (kindIs "invalid" $value)) -}}
+{{- /* `helm upgrade --reuse-values` keeps this default of chart 0.5.0. The schema allows it too. */ -}}
+{{- $isLeftOver := and (eq $path "scaling.runJobs") (not $value) -}}
+{{- if not (or (has $key $known) $isOfParent $isLeftOver (kindIs "invalid" $value)) -}}
 {{- $unknown = append $unknown (regexReplaceAll "[^\\w.-]" $path "_" | trunc 100) -}}
 {{- end -}}
 {{- end -}}

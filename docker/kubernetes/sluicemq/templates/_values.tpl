@@ -65,24 +65,23 @@ chart, the maps on the way may be missing or of another type.
 {{- include "sluicemq.text" $value -}}
 {{- end -}}
 
-{{/*
-Not empty if the chart turns policies.start_with_last_good on. An image before 0.5.0 would refuse that key,
-so the tag must show a later release. A value in the configuration wins.
-*/}}
+{{/* Not empty if the chart turns policies.start_with_last_good on. A value in the configuration wins. */}}
 {{- define "sluicemq.startsWithLastGood" -}}
-{{- include "sluicemq.maySet" (list . "policies" "start_with_last_good" 5) -}}
+{{- include "sluicemq.isUnset" (list . "policies" "start_with_last_good") -}}
 {{- end -}}
 
-{{/*
-Not empty if the configuration leaves a key to the chart, and the image's tag shows a release that knows the
-key; takes (list ROOT SECTION KEY MINOR), where 0.MINOR is the first such release.
-*/}}
+{{/* Not empty if the configuration leaves a key to the chart; takes (list ROOT SECTION KEY). */}}
+{{- define "sluicemq.isUnset" -}}
+{{- $section := get ((first .).Values.configuration | default dict) (index . 1) -}}
+{{- if not (and (kindIs "map" $section) (hasKey $section (index . 2))) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* As sluicemq.isUnset, for a key that an image of 0.5.0 would refuse. The tag must show a later release. */}}
 {{- define "sluicemq.maySet" -}}
-{{- $values := (first .).Values -}}
-{{- $section := get ($values.configuration | default dict) (index . 1) -}}
-{{- $isSet := and (kindIs "map" $section) (hasKey $section (index . 2)) -}}
-{{- $releases := printf "^v?([1-9][0-9]*\\.[0-9]+|0\\.([%d-9]|[1-9][0-9]+))\\.[0-9]" (index . 3) -}}
-{{- if and (not $isSet) (regexMatch $releases (include "sluicemq.text" $values.image.tag)) -}}
+{{- $tag := include "sluicemq.text" (first .).Values.image.tag -}}
+{{- if and (include "sluicemq.isUnset" .) (regexMatch "^v?([1-9][0-9]*\\.[0-9]+|0\\.([6-9]|[1-9][0-9]+))\\.[0-9]" $tag) -}}
 true
 {{- end -}}
 {{- end -}}

@@ -1,7 +1,6 @@
 {{- /*
 The cluster resizes itself. Where Helm sees a shrink coming, the job `check` only refuses one that
-would leave queues behind. Pods of release 0.3 or of its chart need `prepare` before the pods change,
-and `finish` after. If the first job fails, Helm leaves the release as it was.
+would leave queues behind. If it fails, Helm leaves the release as it was.
 */}}
 {{- $name := include "sluicemq.fullname" . }}
 {{- $auth := .Values.auth }}
@@ -15,25 +14,14 @@ and `finish` after. If the first job fails, Helm leaves the release as it was.
 {{- if and $isResized (eq (min $current $wanted) 1) }}
 {{- fail (printf "replicaCount cannot change from %d to %d, because one pod is a standalone broker; install a second release, and move there with `sluicectl migrate`" $current $wanted) }}
 {{- end }}
-{{- $shrinks := and $isResized (lt $wanted $current) }}
-{{- $isOldImage := regexMatch "^v?0\\.[123]\\." (include "sluicemq.text" .Values.image.tag) }}
-{{- $handsOver := contains "await-handover" (toJson $installed.spec) }}
-{{- $jobs := dict }}
-{{- if or $scaling.runJobs (and $isResized $isOldImage) (and $shrinks (not $handsOver)) }}
-{{- $jobs = dict "prepare" "pre-upgrade" "finish" "post-upgrade" }}
-{{- else if $shrinks }}
-{{- $jobs = dict "check" "pre-upgrade" }}
-{{- end }}
-{{- range $step, $hook := $jobs }}
-{{- with $ }}
----
+{{- if and $isResized (lt $wanted $current) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-{{ $step }}
+  name: {{ $name }}-check
   labels: {{- include "sluicemq.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: {{ $hook }}
+    helm.sh/hook: pre-upgrade
     # A failed job stays, because its log has the reason.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
@@ -62,7 +50,7 @@ spec:
           image: {{ include "sluicemq.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext: {{- include "sluicemq.securityContext" (list . .Values.containerSecurityContext) | nindent 12 }}
-          command: [/usr/bin/sluicectl, --timeout, "{{ $timeout }}", cluster, resize, {{ $step }}]
+          command: [/usr/bin/sluicectl, --timeout, "{{ $timeout }}", cluster, resize, check]
           args: [{{ include "sluicemq.nodes" . | quote }}]
           env:
             - {name: SLUICECTL_URL, value: "http://{{ include "sluicemq.serviceWith" (list . "http-stats") }}:{{ .Values.service.ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
@@ -75,5 +63,4 @@ spec:
           resources:
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 256Mi}
-{{- end }}
 {{- end }}

@@ -19,7 +19,7 @@ spec:
 {{- $metrics := and .Values.metrics.enabled (not (include "sluicemq.publishes" (list . "metrics"))) }}
 {{- if or $manager $metrics }}
 ---
-# The ports that the main Service leaves out, and that the scaling jobs and Prometheus need.
+# The ports that the main Service leaves out, and that the scaling job and Prometheus need.
 apiVersion: v1
 kind: Service
 metadata:

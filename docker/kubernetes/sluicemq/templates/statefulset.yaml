@@ -152,10 +152,10 @@ spec:
             {{- if include "sluicemq.startsWithLastGood" . }}
             - {name: SLUICEMQ__POLICIES__START_WITH_LAST_GOOD, value: "true"}
             {{- end }}
-            {{- if include "sluicemq.maySet" (list . "management" "metrics_trusted_networks" 6) }}
+            {{- if include "sluicemq.maySet" (list . "management" "metrics_trusted_networks") }}
             - {name: SLUICEMQ__MANAGEMENT__METRICS_TRUSTED_NETWORKS, value: {{ include "sluicemq.metricsTrustedNetworks" . | quote }}}
             {{- end }}
-            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.maySet" (list . "auth" "guest_from_private_networks" 6)) }}
+            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.maySet" (list . "auth" "guest_from_private_networks")) }}
             - {name: SLUICEMQ__AUTH__GUEST_FROM_PRIVATE_NETWORKS, value: "true"}
             {{- end }}
             {{- if $auth.tls.enabled }}
