@@ -129,3 +129,12 @@ fn declare_says_what_a_policy_replaces_and_displaces() {
       warning: policy 'own' in vhost '/' has the same priority as 'all', which applies instead because its name comes first (queue 'q'); only one policy applies, so give them different priorities, or mark one with `additive: true`
     ");
 }
+
+#[test]
+fn an_additive_policy_is_declared_as_one() {
+    let server = TestServer::start();
+    server
+        .run("declare policy extra --pattern q --key max-length=5 --additive")
+        .ok();
+    assert_eq!(server.get("/api/policies/%2F/extra")["additive"], true);
+}
