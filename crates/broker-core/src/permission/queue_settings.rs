@@ -156,7 +156,6 @@ mod tests {
             groups: None,
             rate: None,
             max_unacked: None,
-            logs_notes: true,
         }));
     }
 

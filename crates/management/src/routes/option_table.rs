@@ -162,7 +162,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use broker_core::desired_state::DesiredState;
-    use management_api::{AlarmLimits, DiscardRequest, MoveBatchWithAddress};
+    use management_api::{AlarmLimits, DiscardRequest, MoveBatch};
     use schemars::schema_for;
     use serde_json::{Value, json};
 
@@ -196,10 +196,7 @@ mod tests {
             let listed = BTreeSet::from_iter(options.fields.iter().copied());
             assert_eq!(listed, BTreeSet::from_iter(of_type));
         };
-        check(
-            MOVE,
-            &json!(schema_for!(MoveBatchWithAddress))["properties"],
-        );
+        check(MOVE, &json!(schema_for!(MoveBatch))["properties"]);
         check(DISCARD, &json!(schema_for!(DiscardRequest))["properties"]);
         check(ALARM_LIMITS, &json!(schema_for!(AlarmLimits))["properties"]);
         check(POLICY_FILES, &json!(DesiredState::default()));

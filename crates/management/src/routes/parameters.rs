@@ -65,7 +65,7 @@ fn of_vhost(caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
         )
     });
     let policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
-        let rendered = render::policy(vhost.name(), policy).policy;
+        let rendered = render::policy(vhost.name(), policy);
         let value = json!({
             "pattern": rendered.pattern,
             "definition": rendered.definition,
