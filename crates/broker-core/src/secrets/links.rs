@@ -20,11 +20,14 @@ pub struct LinkEditor {
     pub author: ParameterAuthor,
     /// Whether the user is an administrator now.
     pub is_administrator: bool,
+    /// Whether another user would be recorded as the same author.
+    pub has_namesakes: bool,
 }
 
 impl LinkEditor {
     fn may_read_passwords(&self, link: &Parameter) -> bool {
-        self.is_administrator || (link.author == self.author && !link.hides_passwords)
+        let is_author = link.author == self.author && !self.has_namesakes;
+        self.is_administrator || (is_author && !link.hides_passwords)
     }
 
     /// Returns the value of a link, with placeholders for the passwords that this user may not read.
@@ -231,6 +234,7 @@ mod tests {
         LinkEditor {
             author: ParameterAuthor::User(UserName::new(name)),
             is_administrator: false,
+            has_namesakes: false,
         }
     }
 
@@ -283,14 +287,21 @@ mod tests {
         };
         let external = LinkEditor {
             author: ParameterAuthor::External(UserName::new("ann")),
-            is_administrator: false,
+            ..user("ann")
         };
-        let editors = [administrator, user("ann"), external, user("bob")];
+        let namesake = LinkEditor {
+            has_namesakes: true,
+            ..external.clone()
+        };
+        let editors = [administrator, user("ann"), external, user("bob"), namesake];
         for (author, expected) in [
-            (json!({"user": "ann"}), [true, true, false, false]),
-            (json!({"external": "ann"}), [true, false, true, false]),
-            (json!("unknown"), [true, false, false, false]),
-            (Value::Null, [true, false, false, false]),
+            (json!({"user": "ann"}), [true, true, false, false, false]),
+            (
+                json!({"external": "ann"}),
+                [true, false, true, false, false],
+            ),
+            (json!("unknown"), [true, false, false, false, false]),
+            (Value::Null, [true, false, false, false, false]),
         ] {
             let metadata = with_link(Metadata::default(), author);
             assert_eq!(

@@ -1,9 +1,10 @@
 //! Collects the status of shovels and federation links from the nodes that run them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bridge::{Bridges, LinkId, LinkStatus};
 use broker_core::metadata::ParameterAuthor;
+use broker_core::names::INTERNAL_BACKEND;
 use broker_core::secrets::LinkEditor;
 use broker_core::{Metadata, MetadataChange};
 
@@ -85,9 +86,14 @@ pub(crate) fn timestamp(status: &LinkStatus) -> String {
 }
 
 /// Returns the caller as somebody who reads and sets links.
-pub(crate) fn editor(caller: &Caller) -> LinkEditor {
+pub(crate) fn editor(api: &Api, caller: &Caller) -> LinkEditor {
+    let author = author(caller);
+    // An external author is recorded without its back end.
+    let backends = api.authenticator().user_backends();
+    let external = BTreeSet::from_iter(backends.filter(|name| *name != INTERNAL_BACKEND));
     LinkEditor {
-        author: author(caller),
+        has_namesakes: matches!(author, ParameterAuthor::External(_)) && external.len() > 1,
+        author,
         is_administrator: caller.is_administrator(),
     }
 }

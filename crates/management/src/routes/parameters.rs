@@ -50,7 +50,7 @@ pub(super) fn paths() -> RouteTable {
 
 /// Returns all parameters of a vhost, including its limits and operator policies. The shovels and
 /// upstreams of the configuration are left out, and so are the passwords that the caller may not read.
-fn of_vhost(caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
+fn of_vhost(api: &Api, caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
         vhost: vhost.name().to_string(),
@@ -74,7 +74,7 @@ fn of_vhost(caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
         });
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
-    let editor = links::editor(caller);
+    let editor = links::editor(api, caller);
     let own = vhost.parameters().filter(|own| !own.author.is_file());
     own.map(|own| {
         parameter(
@@ -114,7 +114,7 @@ fn list_visible(
         .vhosts()
         .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
     query.respond_unpaged(
-        seen.flat_map(|vhost| of_vhost(caller, vhost))
+        seen.flat_map(|vhost| of_vhost(api, caller, vhost))
             .filter(is_wanted)
             .collect(),
         render::json,
@@ -130,7 +130,7 @@ async fn list_of_vhost(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &vhost)?;
-    let all = of_vhost(&caller, metadata.vhost(&vhost)?).into_iter();
+    let all = of_vhost(&api, &caller, metadata.vhost(&vhost)?).into_iter();
     let rows = all.filter(|parameter| parameter.component == component);
     Ok(query.respond_unpaged(rows.collect(), render::json))
 }
@@ -144,7 +144,7 @@ async fn one(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &vhost)?;
-    let mut all = of_vhost(&caller, metadata.vhost(&vhost)?).into_iter();
+    let mut all = of_vhost(&api, &caller, metadata.vhost(&vhost)?).into_iter();
     let found = all.find(|parameter| parameter.component == component && parameter.name == name);
     Ok(query.respond_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
 }
@@ -201,7 +201,7 @@ async fn put(
             ))
         }
         _ => {
-            let editor = links::editor(&caller);
+            let editor = links::editor(&api, &caller);
             let change = editor.set(&api.broker().metadata(), &component, &vhost, &name, value)?;
             links::check_change(&api, &change)?;
             let outcome = api.apply(change).await?;
