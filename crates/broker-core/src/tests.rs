@@ -7,6 +7,7 @@ mod bindings;
 mod classic_timeouts;
 mod consequences;
 mod exchanges;
+mod link_passwords;
 mod policies;
 mod queue_arguments;
 mod queues;
