@@ -91,7 +91,7 @@ fn a_closed_pipe_is_quiet_and_neither_removes_a_message_nor_skips_a_change() {
     // These print a line before they act.
     run_unread(&server, "add_vhost shop").ok();
     assert!(server.run("list vhosts -o name").ok().contains("shop"));
-    assert_ne!(run_unread(&server, "delete_user nobody").code, 0);
+    assert_ne!(run_unread(&server, "purge_queue missing").code, 0);
 }
 
 #[test]

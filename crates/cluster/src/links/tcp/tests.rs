@@ -146,7 +146,9 @@ async fn late_frame_on_a_replaced_stream_is_dropped() -> Result<(), LinkError> {
     for mut old in [used, unused] {
         send_message(&mut old, "late").await?;
         old.shutdown().await?;
-        old.read_to_end(&mut Vec::new()).await?;
+        // A node closes a link without TLS's `close_notify`.
+        let end = old.read_to_end(&mut Vec::new()).await.unwrap_err();
+        assert_eq!(end.kind(), io::ErrorKind::UnexpectedEof);
     }
     send_message(&mut new, "third").await?;
     while texts.last().is_some_and(|text| text != "third") {
