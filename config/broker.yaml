@@ -555,17 +555,17 @@ quorum:
   # at-least-once: kept by the source queue until every target has confirmed them. Scope: shared.
   dead_letter_strategy: at-most-once
   # Whether messages that would otherwise be lost go to the queue sluicemq.dead-letters of their
-  # virtual host: those that exceed delivery_limit without a dead-letter exchange, and at-most-once
-  # dead letters that reach no queue. With false they are dropped, as in RabbitMQ. Scope: shared.
+  # virtual host, such as those that exceed delivery_limit without a dead-letter exchange, and dead
+  # letters that reach no queue. With false they are dropped, as in RabbitMQ. Scope: shared.
   default_dead_letter_queue: true
-  # The size of the messages that one such queue keeps. Beyond it, its largest sources lose some.
+  # The size at which one such queue is full, or off. Dead letters then wait in their queues. Those
+  # that no route took give way beyond half of it. Scope: shared.
+  default_dead_letter_queue_max_size: off
+  # How long such a queue keeps a message, or off. Scope: shared.
+  default_dead_letter_queue_max_age: off
+  # The same for these queues together. With null, a tenth of the node's data and free disk space.
   # Scope: shared.
-  default_dead_letter_queue_max_size: 64MiB
-  # How long such a queue keeps a message. Scope: shared.
-  default_dead_letter_queue_max_age: 7d
-  # The size of the messages that these queues keep together. Beyond it, the largest queues drop
-  # messages in the same way. Scope: shared.
-  default_dead_letter_queue_max_total_size: 1GiB
+  default_dead_letter_queue_max_total_size: null
   # Which requeued messages wait before they are delivered again: disabled, all, failed (reject,
   # lost connection) or returned (all others). Scope: shared.
   delayed_retry_type: disabled

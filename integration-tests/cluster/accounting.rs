@@ -40,26 +40,59 @@ fn every_node_shows_the_balance_and_the_dead_letter_outlives_the_leader() {
 }
 
 #[test]
-fn a_new_leader_of_the_default_queue_drops_from_its_largest_source() {
-    let (mut cluster, _) =
+fn a_full_default_queue_blocks_publishers_on_every_node_and_loses_nothing_in_a_failover() {
+    let (mut cluster, leader) =
         start_without_retries(&["quorum.default_dead_letter_queue_max_size=25kB"]);
-    let worker = cluster.channel(1);
+    let [survivor, _] = others(leader);
+    let worker = cluster.channel(survivor);
     worker.declare(&QueueSpec::quorum(DEFAULT_QUEUE));
-    worker.requeue(&worker.get_soon("work"));
-    worker.expect_ready(DEFAULT_QUEUE, 1);
-    worker.delete("work");
+    worker.purge("work");
     let large = "x".repeat(10_000);
     worker.put_all(DEFAULT_QUEUE, [&large; 2]);
-    let leader = cluster.leader(DEFAULT_QUEUE, 1);
-    let [survivor, _] = others(leader);
+    worker.put_all(DEFAULT_QUEUE, [&large]);
+    worker.put_all("work", [&large; 3]);
+    expect_soon("the full queue", &true, || {
+        let why = cluster
+            .http(leader)
+            .get(&format!("/api/queues/%2F/{DEFAULT_QUEUE}/why"));
+        why.to_string().contains("it blocks its publishers")
+    });
+    for _ in 0..3 {
+        worker.requeue(&worker.get_soon("work"));
+    }
+    expect_soon("the block", &true, || {
+        let why = cluster.http(survivor).get("/api/queues/%2F/work/why");
+        why.to_string().contains("it blocks its publishers")
+    });
     cluster.kill(leader);
     expect_soon("a new leader", &true, || {
-        cluster.leader(DEFAULT_QUEUE, survivor) != leader
+        cluster.leader("work", survivor) != leader
     });
-    let channel = cluster.channel(survivor);
-    channel.put_all(DEFAULT_QUEUE, [&large; 3]);
-    channel.expect_ready(DEFAULT_QUEUE, 3);
-    assert_eq!(channel.get_soon(DEFAULT_QUEUE).text(), "a");
+    let publisher = cluster.channel(survivor);
+    publisher.confirm_select();
+    publisher.put("work", "held");
+    publisher.connection().wait_for(0, &["connection.blocked"]);
+    let control = cluster.channel(survivor);
+    assert_eq!(control.purge(DEFAULT_QUEUE), 3);
+    control.expect_ready(DEFAULT_QUEUE, 3);
+    assert_eq!(control.get_soon("work").text(), "held");
+}
+
+#[test]
+fn a_deletion_through_a_follower_saves_each_pending_dead_letter_once() {
+    let cluster = TestCluster::of_nodes(3, &[]);
+    let source = QueueSpec::quorum("source")
+        .argument("x-dead-letter-exchange", "missing")
+        .argument("x-dead-letter-strategy", "at-least-once")
+        .argument("x-max-length", 1);
+    cluster.channel(1).declare(&source);
+    let [follower, _] = others(cluster.leader("source", 1));
+    let channel = cluster.channel(follower);
+    channel.declare(&QueueSpec::quorum(DEFAULT_QUEUE));
+    channel.put_all("source", ["a", "b", "c"]);
+    channel.delete("source");
+    channel.expect_ready(DEFAULT_QUEUE, 2);
+    assert_eq!(channel.take_all(DEFAULT_QUEUE), ["a", "b"]);
 }
 
 #[test]

@@ -36,13 +36,13 @@ pub(crate) fn balance(http: &Http, queue: &str) -> Balance {
 }
 
 #[track_caller]
-fn expect_removed(http: &Http, queue: &str, reason: &str, count: u64) {
+pub(crate) fn expect_removed(http: &Http, queue: &str, reason: &str, count: u64) {
     let wanted = BTreeMap::from([(reason.to_owned(), count)]);
     expect_soon("the removals", &wanted, || balance(http, queue).removed);
 }
 
 #[track_caller]
-fn expect_problems(http: &Http, wanted: &[&str]) {
+pub(crate) fn expect_problems(http: &Http, wanted: &[&str]) {
     expect_soon("the problems", &json!(wanted), || {
         let problems = http.get("/api/problems");
         let items = problems["items"].as_array().into_iter().flatten();
@@ -51,17 +51,28 @@ fn expect_problems(http: &Http, wanted: &[&str]) {
 }
 
 /// A queue that gives a message up at its first counted requeue.
-fn without_retries(name: &str) -> QueueSpec {
+pub(crate) fn without_retries(name: &str) -> QueueSpec {
     QueueSpec::quorum(name).argument("x-delivery-limit", 0)
 }
 
 /// Publishes messages of 10,000 bytes to a new queue `work`, and takes each to its delivery limit.
-fn exhaust(channel: &Channel, count: u8) {
+pub(crate) fn exhaust(channel: &Channel, count: u8) {
     channel.declare(&without_retries("work"));
     for number in 0..count {
         let message = Publication::to_queue("work", vec![number; 10_000]);
         assert!(channel.publish_confirmed(&message.with(Properties::persistent())));
         channel.requeue(&channel.get_soon("work"));
+    }
+}
+
+/// Publishes messages of 10,000 bytes to a new queue whose dead-letter exchange is missing, and rejects
+/// each.
+fn reject_to_nowhere(channel: &Channel, queue: &str, count: u8) {
+    channel.declare(&QueueSpec::quorum(queue).argument("x-dead-letter-exchange", "nowhere"));
+    for number in 0..count {
+        let message = Publication::to_queue(queue, vec![number; 10_000]);
+        assert!(channel.publish_confirmed(&message.with(Properties::persistent())));
+        channel.discard(&channel.get_soon(queue));
     }
 }
 
@@ -217,54 +228,33 @@ fn a_setting_and_a_policy_key_turn_the_default_queue_off() {
 }
 
 #[test]
-fn the_default_queue_drops_its_oldest_messages_at_its_size_and_age() {
-    for (setting, reason, dropped) in [("max_size=25kB", "maxlen", 3), ("max_age=1s", "expired", 5)]
-    {
-        let setting = format!("quorum.default_dead_letter_queue_{setting}");
-        let broker = BrokerProcess::start_with(&[&setting]);
-        let (http, channel) = (broker.http(), broker.channel());
-        // Dead letters that wait for its creation can be overtaken.
-        channel.declare(&QueueSpec::quorum(DEFAULT_QUEUE));
-        exhaust(&channel, 5);
-        expect_removed(&http, "work", "default_dead_letter_queue", 5);
-        expect_removed(&http, DEFAULT_QUEUE, reason, dropped.into());
-        let kept = std::iter::from_fn(|| channel.take(DEFAULT_QUEUE));
-        let numbers: Vec<u8> = kept.map(|message| message.body[0]).collect();
-        assert_eq!(numbers, Vec::from_iter(dropped..5));
-        expect_problems(&http, &["messages-dropped"]);
-    }
+fn an_age_limit_of_the_default_queue_applies_to_all_its_messages() {
+    let broker = BrokerProcess::start_with(&["quorum.default_dead_letter_queue_max_age=1s"]);
+    let (http, channel) = (broker.http(), broker.channel());
+    exhaust(&channel, 5);
+    expect_removed(&http, "work", "default_dead_letter_queue", 5);
+    expect_removed(&http, DEFAULT_QUEUE, "expired", 5);
+    expect_problems(&http, &["messages-dropped"]);
 }
 
 #[test]
-fn the_default_queue_drops_from_its_largest_source_also_after_a_restart() {
-    let mut broker = BrokerProcess::start_with(&["quorum.default_dead_letter_queue_max_size=25kB"]);
+fn only_unrouted_dead_letters_of_the_largest_source_give_way_also_after_a_restart() {
+    let mut broker = BrokerProcess::start_with(&["quorum.default_dead_letter_queue_max_size=70kB"]);
     let channel = broker.channel();
-    channel.declare(&without_retries("payments"));
-    channel.put_all("payments", ["p"]);
-    channel.requeue(&channel.get_soon("payments"));
+    exhaust(&channel, 2);
+    expect_removed(&broker.http(), "work", "default_dead_letter_queue", 2);
+    reject_to_nowhere(&channel, "payments", 1);
     expect_removed(&broker.http(), "payments", "default_dead_letter_queue", 1);
-    // Otherwise the crash could make it send the dead letter again.
-    channel.delete("payments");
-    broker.kill9();
+    broker.terminate();
     broker.restart();
     let (http, channel) = (broker.http(), broker.channel());
-    exhaust(&channel, 5);
+    reject_to_nowhere(&channel, "flood", 5);
     expect_removed(&http, DEFAULT_QUEUE, "maxlen", 3);
-    // A publisher cannot charge its messages to another source.
-    let forged = Properties::persistent().header("x-last-death-queue", "payments");
-    let message = Publication::to_queue(DEFAULT_QUEUE, vec![9; 14_000]);
-    assert!(channel.publish_confirmed(&message.with(forged)));
-    assert_eq!(
-        channel.ready(DEFAULT_QUEUE),
-        3,
-        "the size is never exceeded"
-    );
-    expect_removed(&http, DEFAULT_QUEUE, "maxlen", 4);
     let kept = std::iter::from_fn(|| channel.take(DEFAULT_QUEUE));
-    assert_eq!(
-        Vec::from_iter(kept.map(|message| message.body[0])),
-        [b'p', 4, 9]
-    );
+    let mut kept = Vec::from_iter(kept.map(|message| message.body[0]));
+    kept[..2].sort_unstable();
+    assert_eq!(kept, [0, 1, 0, 3, 4]);
+    expect_problems(&http, &["messages-dropped"]);
 }
 
 #[test]
@@ -291,15 +281,18 @@ fn only_direct_publishes_to_the_default_queue_count_towards_max_disk() {
 }
 
 #[test]
-fn the_total_size_of_the_default_queues_cuts_the_largest_one() {
-    let setting = "quorum.default_dead_letter_queue_max_total_size=55kB";
+fn half_the_total_size_of_the_default_queues_cuts_the_largest_one() {
+    let setting = "quorum.default_dead_letter_queue_max_total_size=110kB";
     let broker = BrokerProcess::start_with(&[setting]);
     let http = broker.http();
     http.ok("PUT", "/api/vhosts/small", None);
     let small = Connection::open_as(broker.address(), &Login::in_vhost("small")).channel(1);
-    exhaust(&small, 1);
+    reject_to_nowhere(&small, "work", 1);
+    expect_soon("the default queue", &200, || {
+        http.status(&format!("/api/queues/small/{DEFAULT_QUEUE}"))
+    });
     let large = broker.channel();
-    exhaust(&large, 10);
+    reject_to_nowhere(&large, "work", 10);
     expect_removed(&http, "work", "default_dead_letter_queue", 10);
     large.expect_ready(DEFAULT_QUEUE, 4);
     small.expect_ready(DEFAULT_QUEUE, 1);

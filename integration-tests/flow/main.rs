@@ -5,6 +5,7 @@ mod accounting;
 mod bounded;
 mod close;
 mod crash;
+mod dead_letters;
 mod disk_limits;
 mod hard_disk_limits;
 mod hostile_memory;

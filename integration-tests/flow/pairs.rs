@@ -250,7 +250,7 @@ impl Fixture {
 
     /// Starts the removal, and returns the reason under which messages may leave, if there is one.
     fn remove(&self) -> Option<&'static str> {
-        let Pair(kind, _, removal) = self.pair;
+        let Pair(_, _, removal) = self.pair;
         let policy = |definition| self.http.add_policy("q", &definition);
         let (reason, at_least) = match removal {
             Removal::DeliveryLimit => {
@@ -264,10 +264,7 @@ impl Fixture {
             }
             Removal::UnroutableDeadLetter => {
                 self.nack_all(false);
-                match kind {
-                    Kind::Quorum => ("default_dead_letter_queue", STORED),
-                    Kind::Classic => ("dead_letter_unroutable", STORED),
-                }
+                ("default_dead_letter_queue", STORED)
             }
             Removal::MessageTtl => {
                 self.nack_all(true);

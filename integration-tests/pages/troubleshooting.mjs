@@ -162,7 +162,11 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
 /** @type {Test} */
 export async function aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven({ ui, broker, scene: { channel } }) {
   for (const [queue, type] of [['receipts', 'classic'], ['refunds', 'quorum']]) {
-    await channel.assertQueue(queue, { arguments: { 'x-queue-type': type, 'x-dead-letter-exchange': 'nowhere' } });
+    await channel.assertQueue(queue, {
+      // An auto-delete queue drops a dead letter that has no route.
+      autoDelete: type === 'classic',
+      arguments: { 'x-queue-type': type, 'x-dead-letter-exchange': 'nowhere' },
+    });
     channel.sendToQueue(queue, Buffer.from('x'));
     await channel.waitForConfirms();
     channel.reject(await channel.get(queue), false);

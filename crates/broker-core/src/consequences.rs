@@ -267,7 +267,7 @@ impl Comparison<'_> {
                 messages: messages.unwrap_or(Messages::UNKNOWN.count),
                 source: name.as_str().into(),
                 cause: DropCause::Unroutable(name.clone()),
-                is_in_default_queue: false,
+                is_in_default_queue: self.after.metadata.keeps_unrouted_of(record),
                 depends_on_key: true,
             }),
         };

@@ -2,19 +2,24 @@
 //!
 //! As in RabbitMQ's `x-death` header, a *death* is one dead-lettering of a message.
 //! [`record_death`] updates the headers, and [`is_cycle`] detects dead-letter cycles.
+//! [`DeadLetterRules::way`] decides where a dead letter goes, and how long it is kept.
 
 mod attempts;
+mod backlog;
 mod default_queue;
 mod history;
 pub mod inherited;
 mod sources;
+mod way;
 
 use serde::{Deserialize, Serialize};
 
 pub use attempts::{ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX};
-pub use default_queue::{DEFAULT_DEAD_LETTER_QUEUE, DefaultQueueLimits};
-pub use history::{Death, history_bytes, is_cycle, record_death};
+pub use backlog::{DeadLetterBacklog, DeadLetterBlock};
+pub use default_queue::{DEFAULT_DEAD_LETTER_QUEUE, DefaultQueueLimits, DefaultQueueSpace};
+pub use history::{Death, history_bytes, is_cycle, mark_giving_way, record_death};
 pub use sources::{Source, SourceIndex};
+pub use way::{DeadLetterCause, DeadLetterRules, DeadLetterWay};
 
 /// Why a message was dead-lettered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

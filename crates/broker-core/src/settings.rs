@@ -335,7 +335,7 @@ pub struct QueueSettings {
     pub max_length: Option<u64>,
     /// The maximum total size of the messages.
     pub max_length_bytes: Option<u64>,
-    /// Whether a `SourceLimit` enforces `max_length_bytes`, as in a default dead-letter queue.
+    /// Whether only a `SourceLimit` drops messages for their size, as in a default dead-letter queue.
     #[serde(skip)]
     pub drops_by_source: bool,
     /// How long a stream keeps its messages.
@@ -353,6 +353,9 @@ pub struct QueueSettings {
     pub dead_letter_strategy: DeadLetterStrategy,
     /// Whether a message that would otherwise be lost goes to the default dead-letter queue.
     pub default_dead_letter_queue: bool,
+    /// Whether a queue with a dead-letter exchange is exclusive, auto-delete or not durable.
+    #[serde(skip)]
+    pub is_ephemeral: bool,
     /// The highest priority of a classic priority queue. Quorum queues always have 32 levels.
     pub max_priority: Option<u8>,
     /// Whether only one consumer at a time receives messages.
@@ -508,7 +511,10 @@ impl QueueSettings {
             ..Self::default()
         };
         match kind {
-            QueueKind::Classic => shared,
+            QueueKind::Classic => Self {
+                default_dead_letter_queue: defaults.default_dead_letter_queue,
+                ..shared
+            },
             QueueKind::Quorum => Self {
                 delivery_limit: defaults.delivery_limit,
                 consumer_timeout_ms: defaults.consumer_timeout_ms,

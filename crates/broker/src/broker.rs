@@ -782,7 +782,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
             node.engine.tick_streams();
             node.engine.mark_blocked_consumers();
             node.tick_delayed_acks(now);
-            node.enforce_default_queue_limits();
+            node.tick_dead_letter_room(now);
         }
         default_queues.tick(&node, now);
         if turn.is_multiple_of(LINKS_TICKS) {

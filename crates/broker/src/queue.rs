@@ -601,7 +601,8 @@ impl Queue {
             }
         }
         if self.is_default_dead_letter_queue {
-            self.enforce_source_limit(context, state, u64::MAX, deferred);
+            let arrived_bytes = state.arrived.bytes;
+            self.enforce_source_limit(context, state, arrived_bytes, deferred);
         }
         self.read_dead_letters(context, now, state, deferred);
         let is_at_prefetch = state.machine.is_limited_by_prefetch();
@@ -627,6 +628,9 @@ impl Queue {
         self.mark_stats_changed(context, state);
         let arrived = std::mem::take(&mut state.arrived);
         let counts = state.machine.counts();
+        if counts.dead_lettering > 0 {
+            context.dead_letter_room.add_backlog(self.id);
+        }
         self.request_key_share(context, state);
         let index_bytes = state.machine.index_bytes();
         if let Some(growth) = state.memory.set_index_bytes(index_bytes) {

@@ -236,10 +236,12 @@ pub(crate) fn defaults(settings: &Settings) -> ClusterDefaults {
 }
 
 fn default_queue_limits(quorum: &Quorum) -> DefaultQueueLimits {
+    let or_unset = |limit: Option<u64>| limit.unwrap_or(DefaultQueueLimits::UNSET);
+    let total = quorum.default_dead_letter_queue_max_total_size;
     DefaultQueueLimits {
-        max_bytes: quorum.default_dead_letter_queue_max_size.as_bytes(),
-        max_age_ms: quorum.default_dead_letter_queue_max_age.as_ms(),
-        total_max_bytes: quorum.default_dead_letter_queue_max_total_size.as_bytes(),
+        max_bytes: or_unset(quorum.default_dead_letter_queue_max_size.as_bytes()),
+        max_age_ms: or_unset(quorum.default_dead_letter_queue_max_age.as_ms()),
+        total_max_bytes: or_unset(total.map(settings::ByteSize::as_bytes)),
     }
 }
 

@@ -454,11 +454,11 @@ pub struct Quorum {
     /// Whether messages that would otherwise be lost go to `sluicemq.dead-letters`.
     pub default_dead_letter_queue: bool,
     /// The size of the messages that one such queue keeps.
-    pub default_dead_letter_queue_max_size: ByteSize,
+    pub default_dead_letter_queue_max_size: SizeLimit,
     /// How long such a queue keeps a message.
-    pub default_dead_letter_queue_max_age: TimeSpan,
-    /// The size of the messages that these queues keep together.
-    pub default_dead_letter_queue_max_total_size: ByteSize,
+    pub default_dead_letter_queue_max_age: Timeout,
+    /// The size of the messages that these queues keep together. If unset, a tenth of the volume.
+    pub default_dead_letter_queue_max_total_size: Option<ByteSize>,
     /// Which requeued messages are delayed.
     pub delayed_retry_type: DelayedRetry,
     /// The delay after the first requeue.
@@ -681,9 +681,9 @@ impl Default for Quorum {
             delivery_limit_cycles: DeliveryLimitCycles::Keep,
             dead_letter_strategy: DeadLetterStrategy::AtMostOnce,
             default_dead_letter_queue: true,
-            default_dead_letter_queue_max_size: ByteSize::mib(64),
-            default_dead_letter_queue_max_age: TimeSpan::seconds(7 * 24 * 3600),
-            default_dead_letter_queue_max_total_size: ByteSize::mib(1024),
+            default_dead_letter_queue_max_size: SizeLimit::Off,
+            default_dead_letter_queue_max_age: Timeout::Off,
+            default_dead_letter_queue_max_total_size: None,
             delayed_retry_type: DelayedRetry::Disabled,
             delayed_retry_min: TimeSpan::seconds(1),
             delayed_retry_max: TimeSpan::seconds(60),

@@ -417,22 +417,20 @@ fn quorum(settings: &Settings, violations: &mut Violations) {
 fn default_dead_letter_queue(quorum: &Quorum, violations: &mut Violations) {
     let limits = [
         (
-            "quorum.default_dead_letter_queue_max_size",
-            quorum.default_dead_letter_queue_max_size.as_bytes(),
-        ),
-        (
             "quorum.default_dead_letter_queue_max_age",
             quorum.default_dead_letter_queue_max_age.as_ms(),
         ),
         (
             "quorum.default_dead_letter_queue_max_total_size",
-            quorum.default_dead_letter_queue_max_total_size.as_bytes(),
+            quorum
+                .default_dead_letter_queue_max_total_size
+                .map(ByteSize::as_bytes),
         ),
     ];
     for (key, limit) in limits {
         let rule =
             "it must be above 0; to keep nothing, set quorum.default_dead_letter_queue to false";
-        violations.require(limit > 0, key, rule);
+        violations.require(limit != Some(0), key, rule);
     }
 }
 

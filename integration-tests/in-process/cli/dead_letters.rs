@@ -14,7 +14,7 @@ fn after_rejection(kind: &str) -> TestServer {
 
 #[test]
 fn queue_why_and_doctor_show_an_unrequested_drop() {
-    let server = after_rejection("classic");
+    let server = after_rejection("classic --auto-delete true");
     let balance = "1 message entered: 0 present, 1 removed\n";
     let why = server.wait_for_output("queue why work", balance);
     let marked = "  dead_letter_unroutable  1  UNREQUESTED: dropped because";

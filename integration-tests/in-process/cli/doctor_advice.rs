@@ -29,7 +29,7 @@ fill full --type quorum -a x-max-length=3 -a x-dead-letter-exchange=nowhere
 sluicectl get full --ack discard
 sluicectl wait messages sluicemq.dead-letters
 sluicectl publish -k full body
-fill dropping -a x-dead-letter-exchange=nowhere
+fill dropping --auto-delete true -a x-dead-letter-exchange=nowhere
 sluicectl get dropping --ack discard
 
 sluicectl declare vhost -- "-it's"

@@ -9,11 +9,12 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::Contents;
 use super::probes::Probe;
+use crate::dead_letter::{DeadLetterCause, DeadLetterRules, DeadLetterWay, DeathReason};
 use crate::metadata::{Metadata, QueueId, QueueRecord};
 use crate::names::{ExchangeName, VhostName};
 use crate::queue::QueueCounts;
 use crate::router::{RouteRequest, RouteResult};
-use crate::settings::{DeadLetterStrategy, Overflow, QueueKind};
+use crate::settings::{Overflow, QueueKind};
 
 /// The most queues that one probe is followed into. A longer route counts as dropping its messages.
 const ARRIVALS_MAX: usize = 256;
@@ -27,7 +28,7 @@ pub struct Dropped {
     pub source: Box<str>,
     /// Why they get no further.
     pub cause: DropCause,
-    /// Whether the default dead-letter queue holds them for a while.
+    /// Whether the default dead-letter queue holds them while it has room.
     pub is_in_default_queue: bool,
     /// Whether messages with some routing keys are kept.
     pub depends_on_key: bool,
@@ -68,10 +69,11 @@ impl Dropped {
 
     /// Returns what becomes of dead letters that reach no queue.
     fn undelivered(messages: u64, source: &QueueRecord, cause: DropCause) -> Option<Self> {
-        let settings = &source.settings;
-        let stay = settings.dead_letter_strategy == DeadLetterStrategy::AtLeastOnce;
+        let rules = DeadLetterRules::of(&source.settings);
+        let way = rules.way(DeadLetterCause::Died(DeathReason::Expired));
+        let stay = way == DeadLetterWay::KeepUntilConfirmed;
         Some(Self {
-            is_in_default_queue: settings.default_dead_letter_queue,
+            is_in_default_queue: way.is_kept(),
             ..Self::new(messages, source, cause).filter(|_| !stay)?
         })
     }

@@ -24,6 +24,8 @@ const CLIENT: &str = "x-death-client";
 const ATTEMPTS: &str = "x-death-attempts";
 /// The header for the reason that the application gave.
 const APPLICATION_REASON: &str = "x-death-application-reason";
+/// The header of a dead letter that may give way in the default dead-letter queue.
+pub(super) const GIVES_WAY: &str = "x-death-gives-way";
 
 /// One dead-lettering of a message, to be recorded in its headers.
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +63,7 @@ pub fn record_death(
             remove_death_headers(headers);
         }
         inherited::take(headers);
+        headers.remove(GIVES_WAY);
         let event = take_event(headers, death, expiration);
         let mut events = vec![Value::Table(event)];
         if let Some(Value::Array(earlier)) = headers.remove(HISTORY) {
@@ -79,13 +82,23 @@ pub fn record_death(
     Ok(edited.without_expiration().build())
 }
 
+/// Returns the encoded properties of a dead letter, with the mark that lets it give way in the default
+/// dead-letter queue. The mark lasts until the next death. Returns `None` if the headers cannot be decoded.
+pub fn mark_giving_way(properties: Properties<'_>) -> Option<Vec<u8>> {
+    let edited = PropertiesBuilder::from(properties).edit_headers(|headers| {
+        headers.insert(GIVES_WAY, true);
+    });
+    Some(edited.ok()?.build())
+}
+
 /// All headers that the broker writes when it dead-letters a message.
-const DEATH_HEADERS: [&str; 11] = [
+const DEATH_HEADERS: [&str; 12] = [
     HISTORY,
     CONSUMER,
     CLIENT,
     ATTEMPTS,
     APPLICATION_REASON,
+    GIVES_WAY,
     "x-first-death-exchange",
     "x-first-death-queue",
     "x-first-death-reason",

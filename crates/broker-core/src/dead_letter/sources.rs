@@ -5,7 +5,10 @@ use std::hash::Hasher;
 use amqp::{Properties, Value};
 use siphasher::sip::SipHasher24;
 
-/// The origin of a message: the hash of its last queue's name, or one of the constants.
+use super::history::GIVES_WAY;
+
+/// The origin of a message: one of the constants, or for a dead letter that gives way, the hash of its
+/// last queue's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source(pub(crate) u64);
 
@@ -16,11 +19,21 @@ impl Source {
     pub const UNREADABLE: Self = Self(1);
     /// All messages that are only on disk and have not been read yet.
     pub const UNREAD: Self = Self(2);
+    /// All dead letters that never give way.
+    pub const KEPT: Self = Self(u64::MAX);
+
+    /// Returns whether the messages of this source may be dropped for want of room.
+    pub fn gives_way(self) -> bool {
+        ![Self::PUBLISHERS, Self::UNREADABLE, Self::UNREAD, Self::KEPT].contains(&self)
+    }
 
     /// Returns the source of a message. Its headers are trusted only if the broker wrote them.
     pub fn of(properties: Properties<'_>, history_is_ours: bool) -> Self {
         if !history_is_ours {
             return Self::PUBLISHERS;
+        }
+        if properties.header(GIVES_WAY).is_none() {
+            return Self::KEPT;
         }
         let queue = properties.header("x-last-death-queue");
         let mut hasher = SipHasher24::new();

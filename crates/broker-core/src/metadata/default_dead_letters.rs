@@ -8,8 +8,8 @@ use amqp::Table;
 use super::event::MetadataEvent;
 use super::queue_checks::with_type;
 use super::vhost::Vhost;
-use super::{Metadata, MetadataChange, QueueDeclaration, QueueId};
-use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use super::{ExchangeRecord, Metadata, MetadataChange, QueueDeclaration, QueueId};
+use crate::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, DeadLetterCause, DeadLetterRules};
 use crate::names::{QueueName, VhostName};
 use crate::refusal::Result;
 use crate::settings::QueueKind;
@@ -44,6 +44,15 @@ impl Metadata {
     pub fn lacks_default_dead_letter_queue(&self, vhost: &VhostName) -> bool {
         let found = self.vhost(vhost);
         found.is_ok_and(|found| found.queue(DEFAULT_DEAD_LETTER_QUEUE).is_none())
+    }
+
+    /// Returns whether the due messages of a delayed exchange go to the default dead-letter queue if they
+    /// have no route.
+    pub fn keeps_unrouted_of(&self, exchange: &ExchangeRecord) -> bool {
+        let is_on = self.defaults.quorum.default_dead_letter_queue;
+        let rules =
+            DeadLetterRules::without_settings(is_on, !exchange.durable || exchange.auto_delete);
+        rules.way(DeadLetterCause::DueWithoutRoute).is_kept()
     }
 
     /// Returns the number of queues that count against a vhost's `max-queues`.

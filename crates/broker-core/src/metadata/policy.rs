@@ -173,6 +173,8 @@ impl Metadata {
         // An ordinary queue of that name must not pass its dead letters to itself.
         effective.settings.default_dead_letter_queue &=
             record.name.as_str() != DEFAULT_DEAD_LETTER_QUEUE;
+        effective.settings.is_ephemeral = effective.settings.dead_letter_exchange.is_some()
+            && (!record.durable || record.auto_delete || record.exclusive_owner.is_some());
         effective
     }
 

@@ -71,6 +71,8 @@ pub(crate) struct Deviations {
     pub(crate) merges_work_keys: bool,
     /// A policy does not tighten the deduplication or the groups of a queue's arguments.
     pub(crate) ignores_tightening: bool,
+    /// A quorum queue uses `drop-head` in place of `reject-publish-dlx`, as a member of 0.5.0 does.
+    pub(crate) quorum_lacks_reject_publish_dlx: bool,
 }
 
 /// All inputs that determine a queue's settings.

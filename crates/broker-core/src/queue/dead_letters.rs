@@ -26,6 +26,10 @@ impl PendingDeadLetters {
         self.waiting.len() + self.in_flight.len() + self.retrying.len() + self.unread.len()
     }
 
+    pub(super) fn in_flight_len(&self) -> usize {
+        self.in_flight.len()
+    }
+
     pub(super) fn push(&mut self, place: TablePosition) {
         self.waiting.push_back(place);
     }
@@ -67,6 +71,13 @@ impl PendingDeadLetters {
     pub(super) fn retry_due(&mut self, now: Timestamp) {
         while let Some(place) = self.retrying.first_due(now) {
             self.retrying.remove(place);
+            self.waiting.push_back(place);
+        }
+    }
+
+    /// Moves one dead letter back to the waiting list, if it waits for a retry.
+    pub(super) fn retry(&mut self, place: TablePosition) {
+        if self.retrying.remove(place) {
             self.waiting.push_back(place);
         }
     }

@@ -569,6 +569,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.send_dead_letters(out);
     }
 
+    /// Like `retry_dead_letters`, for those among `ids`.
+    pub fn retry_dead_letters_among(&mut self, ids: &[EntryId], out: &mut Effects<C>) {
+        for id in ids {
+            if let Some(place) = self.dead_letter_position(*id)
+                && let Some(dead) = &mut self.dead_letters
+            {
+                dead.retry(place);
+            }
+        }
+        self.send_dead_letters(out);
+    }
+
     /// Drops all pending dead letters, because the settings ask neither for at-least-once
     /// dead-lettering nor for the default dead-letter queue.
     // rabbitmq: quorum, policy change to at-most-once

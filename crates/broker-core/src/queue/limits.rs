@@ -14,7 +14,7 @@ use super::dispatch::{DispatchStep, Offer, no_quota};
 use super::effect::Effects;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
-use super::rules::{DeadLetterMode, OverflowAction};
+use super::rules::OverflowAction;
 use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
@@ -62,7 +62,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     pub(super) fn has_dead_letter_exchange(&self) -> bool {
-        self.rules.dead_letter_mode != DeadLetterMode::Drop
+        self.rules.dead_letters.has_exchange()
     }
 
     pub(super) fn check_limits(
@@ -144,13 +144,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
         }
         self.enforce_limits(now, out, &mut no_quota);
-    }
-
-    /// Returns whether the queue exceeds its limits only by messages that are about to be delivered.
-    pub(super) fn is_excess_held_back(&mut self) -> bool {
-        self.exceeds_limits(0, 0)
-            && self.is_head_held_back()
-            && !self.exceeds_limits_after_dispatch(0, 0)
     }
 
     /// Drops the first ready message, or else the oldest scheduled one.

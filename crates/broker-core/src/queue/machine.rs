@@ -24,11 +24,11 @@ use super::isolation::Isolation;
 use super::message::{Message, State};
 use super::ready::ReadyQueue;
 use super::removal::RemovalReason;
-use super::rules::{DeadLetterMode, QueueRules};
+use super::rules::QueueRules;
 use super::table::{MessageTable, TablePosition};
 use super::unacked::UnackedSlab;
 use super::work::WorkState;
-use crate::dead_letter::{DeathReason, DeliveryHistory};
+use crate::dead_letter::{DeadLetterCause, DeadLetterWay, DeathReason, DeliveryHistory};
 use crate::settings::{QueueKind, QueueSettings};
 use crate::time::{Millis, Timestamp};
 
@@ -147,7 +147,14 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Returns whether the queue retries a dead letter until every target has it.
     pub fn is_at_least_once(&self) -> bool {
-        self.rules.dead_letter_mode == DeadLetterMode::KeepUntilConfirmed
+        self.rules.way_of_death(DeathReason::Rejected) == DeadLetterWay::KeepUntilConfirmed
+    }
+
+    /// Returns the way of a pending dead letter that has died for this reason.
+    pub fn way_of_pending(&self, reason: DeathReason) -> DeadLetterWay {
+        self.rules
+            .dead_letters
+            .way(DeadLetterCause::Pending(reason))
     }
 
     /// Returns when a message that arrives at `now` with this `expiration` expires. The time is
@@ -185,7 +192,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let max_prefetch = self.rules.max_prefetch;
         self.rules = QueueRules::new(self.rules.kind, settings);
         if let Some(dead) = &mut self.dead_letters
-            && self.rules.keeps_dead_letter(DeathReason::Expired)
+            && self.rules.way_of_death(DeathReason::Expired).is_kept()
         {
             dead.keep_unread();
         }
@@ -436,12 +443,16 @@ impl<C: ContentHandle> QueueMachine<C> {
         reason: DeathReason,
         out: &mut Effects<C>,
     ) {
-        if self.rules.keeps_dead_letter(reason) && !self.too_many_dead(reason) {
-            self.keep_dead_letter(place, reason, out);
-        } else if self.rules.dead_letter_mode == DeadLetterMode::Drop {
-            self.remove_at(place, RemovalReason::of_death(reason), out);
-        } else {
-            self.dead_letter_in_order(place, reason, out);
+        let cause = match reason {
+            DeathReason::MaxLength if self.is_flooded() => DeadLetterCause::Flood,
+            _ => DeadLetterCause::Died(reason),
+        };
+        match self.rules.dead_letters.way(cause) {
+            DeadLetterWay::Drop => self.remove_at(place, RemovalReason::of_death(reason), out),
+            DeadLetterWay::PublishOnce => self.dead_letter_in_order(place, reason, out),
+            DeadLetterWay::KeepWhileRoom
+            | DeadLetterWay::Keep
+            | DeadLetterWay::KeepUntilConfirmed => self.keep_dead_letter(place, reason, out),
         }
     }
 
@@ -484,23 +495,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    /// Returns whether pending dead letters have themselves reached the length limit. Further
-    /// messages dropped by the limit are then published once and not kept, so that the queue stays
-    /// bounded while a target is unavailable.
-    fn too_many_dead(&self, reason: DeathReason) -> bool {
+    /// Returns whether the pending dead letters exceed a burst, and have themselves reached the length
+    /// limit.
+    fn is_flooded(&self) -> bool {
         let Amount { messages, bytes } = self.amounts.dead;
-        let is_burst = !self.is_at_least_once()
-            && messages < AT_MOST_ONCE_BURST.messages
-            && bytes < AT_MOST_ONCE_BURST.bytes;
-        reason == DeathReason::MaxLength
-            && !is_burst
+        (messages >= BURST.messages || bytes >= BURST.bytes)
             && (messages >= self.rules.max_length || bytes >= self.rules.max_bytes)
     }
 }
 
-/// The pending at-most-once dead letters that a queue keeps however low its length limit is. One
-/// batch of publishes can push many times the limit out of a short queue.
-const AT_MOST_ONCE_BURST: Amount = Amount {
+/// The pending dead letters that are no flood, however low the length limit is. One batch of publishes
+/// can push many times the limit out of a short queue.
+const BURST: Amount = Amount {
     messages: 65_536,
     bytes: 64 << 20,
 };

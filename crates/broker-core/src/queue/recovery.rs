@@ -165,7 +165,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             message.delivery_count = delivery_count;
             message.acquired_count = acquired_count;
         });
-        if self.has_dead_letter_exchange() && !self.rules.keeps_dead_letter(reason) {
+        if self.has_dead_letter_exchange() && !self.rules.way_of_death(reason).is_kept() {
             self.mark_unread(place, reason);
         } else {
             self.mark_dead(place, reason);

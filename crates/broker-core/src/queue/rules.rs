@@ -3,10 +3,10 @@
 
 use std::num::NonZeroU32;
 
-use crate::dead_letter::DeathReason;
+use crate::dead_letter::{DeadLetterCause, DeadLetterRules, DeadLetterWay, DeathReason};
 use crate::settings::{
-    ConsumerTimeoutAction, DeadLetterStrategy, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts,
-    Overflow, QueueKind, QueueSettings,
+    ConsumerTimeoutAction, DelayedRetry, DelayedRetryKind, DeliveryLimitCounts, Overflow,
+    QueueKind, QueueSettings,
 };
 use crate::time::{Millis, Timestamp};
 
@@ -28,21 +28,11 @@ pub(super) enum OverflowAction {
     Nothing,
 }
 
-/// What happens to a message that is rejected, expires or exceeds a limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DeadLetterMode {
-    Drop,
-    PublishOnce,
-    KeepUntilConfirmed,
-}
-
 #[derive(Clone, Debug)]
 pub(super) struct QueueRules {
     pub(super) kind: QueueKind,
     pub(super) overflow: OverflowAction,
-    pub(super) dead_letter_mode: DeadLetterMode,
-    /// Whether a message that would otherwise be lost goes to the default dead-letter queue.
-    uses_default_queue: bool,
+    pub(super) dead_letters: DeadLetterRules,
     pub(super) single_active: bool,
     pub(super) is_paused: bool,
     pub(super) max_consumers: Option<NonZeroU32>,
@@ -68,31 +58,17 @@ pub(super) struct QueueRules {
 
 impl QueueRules {
     pub(super) fn new(kind: QueueKind, settings: &QueueSettings) -> Self {
-        let at_limit = match (settings.overflow, kind) {
+        let at_limit = match settings.overflow {
             _ if settings.drops_by_source => OverflowAction::Nothing,
-            (Overflow::DropHead, _)
-            | (Overflow::RejectPublishDlx, QueueKind::Quorum | QueueKind::Stream) => {
-                OverflowAction::DropHead
-            }
-            (Overflow::RejectPublish, _) => OverflowAction::Refuse { dead_letter: false },
-            (Overflow::RejectPublishDlx, QueueKind::Classic) => {
-                OverflowAction::Refuse { dead_letter: true }
-            }
-            (Overflow::FlowControl | Overflow::FlowToDisk, _) => OverflowAction::Nothing,
-        };
-        let on_death = match (
-            &settings.dead_letter_exchange,
-            settings.dead_letter_strategy,
-        ) {
-            (None, _) => DeadLetterMode::Drop,
-            (Some(_), DeadLetterStrategy::AtMostOnce) => DeadLetterMode::PublishOnce,
-            (Some(_), DeadLetterStrategy::AtLeastOnce) => DeadLetterMode::KeepUntilConfirmed,
+            Overflow::DropHead => OverflowAction::DropHead,
+            Overflow::RejectPublish => OverflowAction::Refuse { dead_letter: false },
+            Overflow::RejectPublishDlx => OverflowAction::Refuse { dead_letter: true },
+            Overflow::FlowControl | Overflow::FlowToDisk => OverflowAction::Nothing,
         };
         Self {
             kind,
             overflow: at_limit,
-            dead_letter_mode: on_death,
-            uses_default_queue: settings.default_dead_letter_queue,
+            dead_letters: DeadLetterRules::of(settings),
             single_active: settings.single_active_consumer,
             is_paused: settings.paused,
             max_consumers: settings
@@ -119,19 +95,14 @@ impl QueueRules {
         }
     }
 
-    /// Returns whether a message that dies for this reason stays as a pending dead letter until the
-    /// driver reports its outcome.
-    pub(super) fn keeps_dead_letter(&self, reason: DeathReason) -> bool {
-        match self.dead_letter_mode {
-            DeadLetterMode::Drop => self.uses_default_queue && reason == DeathReason::DeliveryLimit,
-            DeadLetterMode::PublishOnce => self.uses_default_queue,
-            DeadLetterMode::KeepUntilConfirmed => true,
-        }
+    /// Returns the way of a message that dies for this reason.
+    pub(super) fn way_of_death(&self, reason: DeathReason) -> DeadLetterWay {
+        self.dead_letters.way(DeadLetterCause::Died(reason))
     }
 
     /// Returns whether the queue can have pending dead letters.
     pub(super) fn may_keep_dead_letters(&self) -> bool {
-        self.keeps_dead_letter(DeathReason::DeliveryLimit)
+        self.way_of_death(DeathReason::DeliveryLimit).is_kept()
     }
 
     /// Returns the timeout in milliseconds for a consumer with this timeout of its own, or

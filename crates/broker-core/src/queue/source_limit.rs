@@ -1,5 +1,6 @@
-//! The size limit of a default dead-letter queue, which drops the oldest message of its largest
-//! [`Source`].
+//! The size limit of a default dead-letter queue, which drops the oldest message of the largest
+//! [`Source`] that gives way. It drops only in exchange for what has arrived, so a lowered limit removes
+//! nothing.
 //!
 //! The state is outside the machine, so that other queues pay nothing for it. It sees arrivals and
 //! its own drops. Of deliveries, requeues and other removals it sees only how they change the
@@ -12,7 +13,7 @@ use super::effect::Effects;
 use super::entry::{EntryId, EntryState};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
-use crate::dead_letter::{DeathReason, Source, SourceIndex};
+use crate::dead_letter::{DeathReason, DefaultQueueSpace, Source, SourceIndex};
 
 /// Messages are dropped only while the drift is at most the limit divided by this.
 const DRIFT_DIVISOR: u64 = 64;
@@ -35,8 +36,12 @@ pub struct SourceLimit<C> {
     index: SourceIndex,
     indexed_messages: u64,
     waiting: BTreeMap<Source, Waiting>,
-    /// The sources of `waiting` with their bytes, except [`Source::UNREAD`].
+    /// The sources of `waiting` that give way, with their bytes.
     by_size: BTreeSet<(u64, Source)>,
+    /// The sum of `by_size`.
+    giving_way_bytes: u64,
+    /// What has arrived since the queue was last within its space, less what has given way for it.
+    arrived_bytes: u64,
     /// The queue's size, if nothing else has changed it.
     expected_bytes: u64,
     drift_bytes: u64,
@@ -51,6 +56,8 @@ impl<C: ContentHandle> SourceLimit<C> {
             indexed_messages: 0,
             waiting: BTreeMap::new(),
             by_size: BTreeSet::new(),
+            giving_way_bytes: 0,
+            arrived_bytes: 0,
             expected_bytes: 0,
             drift_bytes: 0,
         }
@@ -81,44 +88,64 @@ impl<C: ContentHandle> SourceLimit<C> {
     pub fn recount(&mut self, queue: &QueueMachine<C>, from_disk: &SourceIndex) {
         let empty = Self::new(self.read);
         let previous = std::mem::replace(self, empty);
+        self.arrived_bytes = previous.arrived_bytes;
         self.count_new(queue, &[from_disk, &previous.index]);
     }
 
-    /// Drops messages until the queue is within its limit and within `share_bytes`. Returns whether
-    /// work remains for another call.
-    ///
-    /// While sources are unread, the largest is not known. The queue then loses only the
-    /// `arrived_bytes` by which it has just grown, even if its limit has been lowered.
+    /// Notes that this queue has grown, or another one with which it shares its space.
+    pub fn add_arrivals(&mut self, bytes: u64) {
+        self.arrived_bytes = self.arrived_bytes.saturating_add(bytes);
+    }
+
+    /// Returns whether dead letters may still have to give way for what has arrived.
+    pub fn has_arrivals(&self) -> bool {
+        self.arrived_bytes > 0
+    }
+
+    /// Drops dead letters that give way, until the queue is within its space or has lost as much as has
+    /// arrived. Returns whether work remains for another call.
     pub fn enforce(
         &mut self,
         queue: &mut QueueMachine<C>,
-        share_bytes: u64,
-        arrived_bytes: u64,
+        space: DefaultQueueSpace,
         out: &mut Effects<C>,
     ) -> bool {
         self.update(queue);
-        let mut bytes_max = queue.rules.max_bytes.min(share_bytes);
-        if self.expected_bytes <= bytes_max || queue.is_suspended {
+        if self.arrived_bytes == 0 || queue.is_suspended {
             return false;
         }
-        if self.drift_bytes > bytes_max / DRIFT_DIVISOR {
+        // The drift may consist of requeued messages that give way, and that are not counted.
+        let may_exceed = self.exceeds(space)
+            || self.giving_way_bytes + self.drift_bytes > space.giving_way_bytes_max;
+        if may_exceed && self.drift_bytes > space.giving_way_bytes_max / DRIFT_DIVISOR {
             self.recount(queue, &SourceIndex::default());
         }
-        if self.unread_bytes() > 0 {
-            // Some of the arrivals may have been delivered.
-            bytes_max = bytes_max.max(self.expected_bytes.saturating_sub(arrived_bytes));
-        }
         for _ in 0..WORK_PER_CALL_MAX {
-            if self.expected_bytes <= bytes_max || queue.is_excess_held_back() {
+            if !self.exceeds(space) {
+                // The unread ones may still have to give way.
+                if self.unread_bytes() == 0 {
+                    self.arrived_bytes = 0;
+                }
                 return false;
             }
-            let Some((_, largest)) = self.by_size.pop_last() else {
+            if self.arrived_bytes == 0 {
+                return false;
+            }
+            let Some((bytes, largest)) = self.by_size.pop_last() else {
                 return false;
             };
+            self.giving_way_bytes -= bytes;
             self.drop_oldest(queue, largest, out);
         }
         queue.trimming = true;
         true
+    }
+
+    /// Returns whether a dead letter must give way. While sources are unread, older ones may do so first.
+    fn exceeds(&self, space: DefaultQueueSpace) -> bool {
+        let lacks_room = self.expected_bytes > space.ample_bytes() && self.unread_bytes() == 0;
+        self.giving_way_bytes > space.giving_way_bytes_max
+            || (lacks_room && self.giving_way_bytes > 0)
     }
 
     /// Drops a message of a source that has been taken from `by_size`, if it still has one.
@@ -138,6 +165,7 @@ impl<C: ContentHandle> SourceLimit<C> {
         {
             queue.dead_letter_or_drop(place, DeathReason::MaxLength, out);
             self.expected_bytes = queue.limited_size().1;
+            self.arrived_bytes = self.arrived_bytes.saturating_sub(bytes);
             // A requeued message may not have been counted.
             own.bytes = own.bytes.saturating_sub(bytes);
             own.first = id;
@@ -172,12 +200,15 @@ impl<C: ContentHandle> SourceLimit<C> {
     /// Adds messages that are newer than those which the source has.
     fn add(&mut self, source: Source, mut own: Waiting) {
         if let Some(older) = self.waiting.get(&source) {
-            self.by_size.remove(&(older.bytes, source));
+            if self.by_size.remove(&(older.bytes, source)) {
+                self.giving_way_bytes -= older.bytes;
+            }
             own.bytes += older.bytes;
             own.first = older.first;
         }
         self.waiting.insert(source, own);
-        if source != Source::UNREAD {
+        if source.gives_way() {
+            self.giving_way_bytes += own.bytes;
             self.by_size.insert((own.bytes, source));
         }
     }
@@ -204,14 +235,17 @@ mod tests {
     const CHANNEL: ChannelId = ChannelId(1);
 
     /// The content of a message is the number of its source.
-    fn queue_of(max_bytes: u64) -> (QueueMachine<u64>, SourceLimit<u64>) {
-        let limits = DefaultQueueLimits {
-            max_bytes,
-            ..DefaultQueueLimits::default()
-        };
-        let settings = limits.queue_settings(&QuorumDefaults::default());
+    fn empty_queue() -> (QueueMachine<u64>, SourceLimit<u64>) {
+        let settings = DefaultQueueLimits::default().queue_settings(&QuorumDefaults::default());
         let queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
         (queue, SourceLimit::new(|number: &u64| Source(*number)))
+    }
+
+    fn space(giving_way_bytes_max: u64) -> DefaultQueueSpace {
+        DefaultQueueSpace {
+            bytes_max: 2 * giving_way_bytes_max,
+            giving_way_bytes_max,
+        }
     }
 
     /// Returns the id, the source and the size of each ready message.
@@ -239,7 +273,7 @@ mod tests {
             max_bytes in prop::sample::select(vec![60_u64, 640]),
             steps in prop::collection::vec((0..12_u8, 3..7_u64, 1..30_u32), 1..300),
         ) {
-            let (mut queue, mut limit) = queue_of(max_bytes);
+            let (mut queue, mut limit) = empty_queue();
             let (mut held, mut out) = (Vec::<EntryId>::new(), Vec::new());
             for (id, (step, source, bytes)) in (1_u64..).zip(steps) {
                 match step {
@@ -255,9 +289,10 @@ mod tests {
                     _ => queue.enqueue(NOW, Entry::new(EntryId(id), source, bytes), &mut out),
                 }
                 let mut model = ready(&queue);
-                limit.enforce(&mut queue, u64::MAX, 0, &mut out);
+                limit.add_arrivals(u64::MAX);
+                limit.enforce(&mut queue, space(max_bytes), &mut out);
                 let kept = ready(&queue);
-                prop_assert!(queue.counts().ready_bytes <= max_bytes);
+                prop_assert!(queue.counts().ready_bytes <= max_bytes + max_bytes / DRIFT_DIVISOR);
                 for source in 3..7 {
                     let before = bytes_of(&model, source);
                     let is_large = before + 2 * (max_bytes / DRIFT_DIVISOR) > max_bytes / 4;
@@ -273,30 +308,60 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_queue_with_unread_sources_does_not_grow_and_is_cut_once_they_are_read() {
-        let (mut queue, mut limit) = queue_of(25);
-        let (unread, mut out) = (Source::UNREAD.0, Vec::new());
-        for (id, source, bytes) in [(1, unread, 1), (2, unread, 30), (3, 7, 1), (4, 8, 10)] {
-            queue.enqueue(NOW, Entry::new(EntryId(id), source, bytes), &mut out);
+    /// Enqueues messages of 10 bytes from these sources, enforcing the limit after each.
+    fn arrive(
+        (queue, limit): &mut (QueueMachine<u64>, SourceLimit<u64>),
+        space: DefaultQueueSpace,
+        sources: &[u64],
+    ) -> Vec<u64> {
+        for source in sources {
+            let id = EntryId(queue.entered() + 1);
+            queue.enqueue(NOW, Entry::new(id, *source, 10), &mut Vec::new());
+            limit.add_arrivals(10);
+            limit.enforce(queue, space, &mut Vec::new());
         }
-        limit.enforce(&mut queue, u64::MAX, 10, &mut out);
-        assert_eq!(ready(&queue), [(1, unread, 1), (2, unread, 30), (3, 7, 1)]);
+        limit.enforce(queue, space, &mut Vec::new());
+        ready(queue).iter().map(|own| own.0).collect()
+    }
+
+    #[test]
+    fn only_dead_letters_that_give_way_are_dropped_and_they_never_fill_the_queue() {
+        let (mut both, kept) = (empty_queue(), Source::KEPT.0);
+        assert_eq!(arrive(&mut both, space(20), &[7, 7, 7]), [2, 3]);
+        assert_eq!(arrive(&mut both, space(20), &[kept, kept]), [3, 4, 5]);
+        let others = [kept, Source::PUBLISHERS.0, kept, 7];
+        assert_eq!(arrive(&mut both, space(20), &others), [4, 5, 6, 7, 8]);
+    }
+
+    #[test]
+    fn a_lowered_limit_removes_nothing_and_an_arrival_displaces_only_its_size() {
+        let mut both = empty_queue();
+        arrive(&mut both, space(100), &[7, 7, 7]);
+        assert_eq!(arrive(&mut both, space(10), &[]), [1, 2, 3]);
+        assert_eq!(arrive(&mut both, space(10), &[7]), [2, 3, 4]);
+    }
+
+    #[test]
+    fn unread_messages_give_way_for_earlier_arrivals_once_they_are_read() {
+        let (mut both, unread) = (empty_queue(), Source::UNREAD.0);
+        assert_eq!(
+            arrive(&mut both, space(20), &[unread, unread, 7]),
+            [1, 2, 3]
+        );
         let mut from_disk = SourceIndex::default();
-        from_disk.push(1, Source(7));
-        from_disk.push(2, Source(8));
-        limit.recount(&queue, &from_disk);
-        limit.enforce(&mut queue, u64::MAX, 0, &mut out);
-        assert_eq!(ready(&queue), [(1, unread, 1), (3, 7, 1)]);
+        from_disk.push(2, Source(7));
+        both.1.recount(&both.0, &from_disk);
+        assert_eq!(arrive(&mut both, space(20), &[]), [2, 3]);
     }
 
     #[test]
     fn the_sources_of_removed_messages_are_forgotten() {
-        let (mut queue, mut limit) = queue_of(10);
-        for id in 3..4 * REMOVED_KEPT_MIN {
-            queue.enqueue(NOW, Entry::new(EntryId(id), id, 1), &mut Vec::new());
-            limit.enforce(&mut queue, u64::MAX, 1, &mut Vec::new());
-        }
-        assert!((limit.waiting.len() as u64) < 2 * REMOVED_KEPT_MIN);
+        let mut both = empty_queue();
+        arrive(
+            &mut both,
+            space(100),
+            &Vec::from_iter(3..4 * REMOVED_KEPT_MIN),
+        );
+        assert!((both.1.waiting.len() as u64) < 2 * REMOVED_KEPT_MIN);
     }
 }

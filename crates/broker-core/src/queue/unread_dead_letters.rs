@@ -63,6 +63,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         dead.map_or(0, |dead| (dead.waiting.len() + dead.unread.len()) as u64)
     }
 
+    /// Returns how many pending dead letters have been passed to the driver, and have no outcome yet.
+    pub fn dead_letters_in_flight(&self) -> u64 {
+        let dead = self.dead_letters.as_ref();
+        dead.map_or(0, |dead| dead.in_flight_len() as u64)
+    }
+
     /// Returns the dead letters that a purge leaves, because they only wait for a read.
     pub fn dead_letters_spared_by_purge(&self) -> impl Iterator<Item = EntryId> {
         let dead = self.dead_letters.as_deref();
@@ -72,10 +78,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             .filter_map(move |place| self.table.id_at(*place))
     }
 
-    /// A purge must still clear what an at-least-once queue holds for targets that do not accept it.
+    /// A purge must still clear what the queue holds for want of a place.
     fn kept_wait_only_for_read(&self) -> bool {
-        let is_held = self.is_at_least_once() && self.has_failed_dead_letters();
-        !is_held && self.next_kept_unread().is_some()
+        !self.has_failed_dead_letters() && self.next_kept_unread().is_some()
     }
 
     pub(super) fn next_dead_letter_to_purge(&self) -> Option<TablePosition> {

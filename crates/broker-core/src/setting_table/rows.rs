@@ -183,7 +183,7 @@ table! {
     DEFAULT_DEAD_LETTER_QUEUE = Setting {
         key: "default-dead-letter-queue",
         section: Section::Failures,
-        description: "Whether messages that a quorum queue would otherwise lose go to \
+        description: "Whether messages that a queue would otherwise lose go to \
             sluicemq.dead-letters",
         default: "`true`",
         values: Values::Bool,

@@ -220,12 +220,9 @@ impl Play {
             self.naive.settings.overflow,
             Overflow::RejectPublish | Overflow::RejectPublishDlx
         );
-        let early = refuses
-            && !(self.naive.kind == QueueKind::Quorum
-                && self.naive.settings.overflow == Overflow::RejectPublishDlx);
         let call = Call::Enqueue(id);
         let effects = std::mem::take(&mut self.out);
-        let mut taken = !early;
+        let mut taken = !refuses;
         if taken {
             self.naive.items.insert(id, item.clone());
         }
@@ -240,12 +237,12 @@ impl Play {
         if !taken && !refused {
             self.naive.items.insert(id, item);
         }
-        if early && refused {
+        if refuses && refused {
             assert!(
                 self.naive.over_limit(1, bytes.into()),
                 "refused with room left"
             );
-        } else if early {
+        } else if refuses {
             // What came back may be over the limit; what is published may not.
             assert!(!self.naive.over_limit(0, 0), "taken without room");
         }

@@ -192,11 +192,7 @@ impl Naive {
     }
 
     fn drops_heads(&self) -> bool {
-        match self.settings.overflow {
-            Overflow::DropHead => true,
-            Overflow::RejectPublishDlx => self.kind == QueueKind::Quorum,
-            _ => false,
-        }
+        self.settings.overflow == Overflow::DropHead
     }
 
     pub(crate) fn over_limit(&self, more: u64, more_bytes: u64) -> bool {
@@ -555,7 +551,7 @@ impl Naive {
             self.sent.push(id);
             assert!(self.sent.len() <= DEAD_LETTERS_IN_FLIGHT_MAX);
         } else {
-            assert!(!at_least_once || reason == DeathReason::MaxLength);
+            assert!(!at_least_once);
             self.items.remove(&id);
         }
     }

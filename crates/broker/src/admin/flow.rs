@@ -5,6 +5,7 @@
 //! queue's capacity, a memory or disk limit or an alarm. Its messages are then *parked*: they wait
 //! outside the queue, in memory or spilled to disk.
 
+use broker_core::dead_letter::DeadLetterBlock;
 use broker_core::flow::{CapacityLimits, DiskLimit, FlowPolicy, HoldState, Meter};
 use broker_core::metadata::QueueId;
 use broker_core::{QueueName, VhostName};
@@ -88,6 +89,8 @@ pub struct QueueFlowView {
     /// Whether the queue has reached its own memory limit, or memory is full and the queue uses
     /// more than its share.
     pub over_memory_share: bool,
+    /// What the queue's dead letters wait for, if they block its publishers.
+    pub dead_letter_block: Option<DeadLetterBlock>,
     /// The disk limit that holds the queue's publishers, if any.
     pub disk_limit: Option<DiskLimit>,
     /// Bytes of the messages in memory, including their index entries.
@@ -285,6 +288,7 @@ impl Broker {
                 memory_limit_bytes: state.memory_limit().map(|(limit, _)| limit),
                 memory_high_water_bytes: state.memory_limit().map(|(_, mark)| mark),
                 over_memory_share: state.lacks_memory(),
+                dead_letter_block: state.dead_letter_block,
                 disk_limit: state.disk_limit(),
                 resident_bytes,
                 paged_messages,

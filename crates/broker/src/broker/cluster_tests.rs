@@ -442,14 +442,17 @@ async fn the_next_leader_sends_a_dead_letter_that_waited_for_a_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_drops_only_its_own_dead_letters_that_wait_for_the_default_queue() {
+async fn a_deletion_keeps_the_dead_letters_that_wait_for_the_default_queue() {
     let (_dir, broker, _) = leader_of_a_queue().await;
     let target = full_default_queue(&broker).await;
     let source = source_that_waits_for_the_default_queue(&broker, "source").await;
     let other = source_that_waits_for_the_default_queue(&broker, "other").await;
 
     delete(&broker, &source).await;
-    broker.node().purge(&target).await.unwrap();
+    for _ in [&source, &other] {
+        broker.node().purge(&target).await.unwrap();
+        until("a dead letter arrives", || target.counts().ready == 1).await;
+    }
     until("nothing waits", || {
         other.counts().messages() == 0 && !is_waiting(&broker, &source, DefaultQueue)
     })

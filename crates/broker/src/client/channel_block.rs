@@ -36,6 +36,8 @@ pub(crate) enum HoldReason<'a> {
     Capacity(&'a QueueName),
     /// The queue has reached its own memory limit, or its share of a full memory pool.
     Memory(&'a QueueName),
+    /// The queue holds too many dead letters that have no place, or is a full default dead-letter queue.
+    DeadLetters(&'a QueueName),
     /// A node-wide alarm, with its reason.
     Alarm(&'static str),
     /// A limit on disk usage is reached, on this node or on another that stores the queue.
@@ -46,7 +48,7 @@ impl HoldReason<'_> {
     /// Returns the index of this cause's counter in `FlowCounters::holds`.
     fn counter_index(&self) -> usize {
         match self {
-            HoldReason::Capacity(_) => 0,
+            HoldReason::Capacity(_) | HoldReason::DeadLetters(_) => 0,
             HoldReason::Memory(_) => 1,
             HoldReason::Alarm(_) => 2,
             HoldReason::Disk(..) => 3,
@@ -58,6 +60,7 @@ impl HoldReason<'_> {
         match self {
             HoldReason::Capacity(_) => "its capacity",
             HoldReason::Memory(_) => "a memory limit",
+            HoldReason::DeadLetters(_) => "its dead letters",
             HoldReason::Alarm(_) => "a resource alarm",
             HoldReason::Disk(_, limit) => limit.name(),
         }
@@ -69,6 +72,7 @@ impl Display for HoldReason<'_> {
         match self {
             HoldReason::Capacity(queue) => write!(f, "Queue {queue}"),
             HoldReason::Memory(queue) => write!(f, "Queue {queue}, memory"),
+            HoldReason::DeadLetters(queue) => write!(f, "Queue {queue}, dead letters"),
             HoldReason::Alarm(reason) => write!(f, "Broker {reason}"),
             HoldReason::Disk(queue, limit) => write!(f, "Queue {queue}, {limit}"),
         }

@@ -5,8 +5,10 @@
 //! with a TTL of zero. Such queues are appended to a thread-local list instead of being handled
 //! recursively. Cycle detection ends every loop that no client keeps going.
 //!
-//! `outcome` handles what the targets report, `default_queue` the messages that reach none, and `waits`
-//! resends those that had to wait. Delayed exchanges release their messages through the same path.
+//! `broker_core::dead_letter::DeadLetterRules` decides the way of each. `outcome` handles what the targets
+//! report, `default_queue` the messages that reach none, and `waits` resends those that had to wait. `room`
+//! blocks the publishers of a queue that holds too many, and `deleted_source` saves those of a deleted queue.
+//! Delayed exchanges release their messages through the same path.
 //!
 //! # States
 //!
@@ -24,10 +26,12 @@
 //! |---|---|---|---|---|
 //! | `Read` | The message is on disk | No | Waits for it, or spares it | The read, which runs the queue again |
 //! | `Lease` | The source is replicated, and this node has no metadata lease | No | Waits for it, or spares it | The first tick with a lease |
-//! | `DefaultQueue` | That queue is missing, is reading its sources, or has refused it | Yes | Drops it | The first tick after the queue's creation, or after a second |
-//! | `Target` | It is at-least-once and has no route or was refused, or this replica cannot read it | Yes | Drops it | A declaration, a binding, new settings or a repair; ticks after a reconnect or a lost leader; `DEAD_LETTER_RETRY_MS` |
+//! | `DefaultQueue` | That queue is missing, or has refused it | Yes | Saves it, or drops it | The first tick after the queue's creation, or after a second |
+//! | `Target` | It is at-least-once and has no route or was refused, or this replica cannot read it | Yes | Saves it, or drops it | A declaration, a binding, new settings or a repair; ticks after a reconnect or a lost leader; `DEAD_LETTER_RETRY_MS` |
+//! | `Room` | The default queue is full, and it must not give way | Yes | Saves it, or drops it | Ample room in that queue; all that ends `Target` |
+//! | `DiskSpace` | It has several targets during a disk alarm | Yes | Saves it, or drops it | The end of the alarm; all that ends `Target` |
 //!
-//! The state machine lists those that wait for a read or a target. The others stay in flight, which
+//! The state machine lists those that wait for a read, a target, room or disk space. The others stay in flight, which
 //! bounds their number, and `OutgoingDeadLetters` lists them. `queue::dead_letter::waits` has the one
 //! set of queues to resend, and tells a deletion, a purge and a step-down what is pending.
 //!
@@ -37,16 +41,19 @@
 
 mod default_queue;
 pub(super) mod default_queue_limits;
+mod deleted_source;
 mod outcome;
+mod room;
 pub(super) mod waits;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use amqp::{Properties, Table};
 use broker_core::ExchangeName;
-use broker_core::dead_letter::{self, Death, DeathReason, inherited};
+use broker_core::dead_letter::{self, DeadLetterWay, Death, inherited};
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
 use broker_core::settings::DeliveryLimitCycles;
@@ -56,7 +63,7 @@ use super::{Engine, delayed};
 use crate::base::clock;
 use crate::format::batch::{Blob, EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
-use crate::log::completion::{DeadLetterAttempt, DeadLetterRetention};
+use crate::log::completion::DeadLetterAttempt;
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::queue::{Queue, QueueRole};
 use crate::stats::deaths::DeathStrategy;
@@ -97,8 +104,7 @@ fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     let mut jobs = next(false);
     while let Some(batch) = jobs {
         for job in &batch {
-            let needs_lease =
-                job.retention != DeadLetterRetention::None && queue.driver.is_replicated();
+            let needs_lease = job.way.is_kept() && queue.driver.is_replicated();
             if !needs_lease || !queue.wait_for_lease(&engine.context, job.entry, engine.has_lease())
             {
                 publish(engine, queue, job);
@@ -127,32 +133,57 @@ pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
     DeadLetterAttempt {
         entry: job.entry,
         reason: job.reason,
-        retention: job.retention,
+        way: job.way,
+        route: 0,
+        reservation: None,
         fallback: None,
     }
 }
 
+/// Like [`attempt_of`], with the route by which the dead letter is grouped if it is held.
+fn routed_attempt_of(job: &DeadLetterJob, has_fixed_key: bool) -> DeadLetterAttempt {
+    let mut hasher = DefaultHasher::new();
+    let may_be_held = job.way >= DeadLetterWay::Keep && !has_fixed_key;
+    let loaded = job.loaded.as_ref().filter(|_| may_be_held);
+    if let Some(blob) = loaded.and_then(|loaded| loaded.blob()) {
+        blob.routing_key.bytes().hash(&mut hasher);
+        for name in ["CC", "BCC"] {
+            if let Some(keys) = Properties::trusted(blob.properties).header(name) {
+                format!("{keys:?}").hash(&mut hasher);
+            }
+        }
+    }
+    DeadLetterAttempt {
+        route: hasher.finish(),
+        ..attempt_of(job)
+    }
+}
+
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
-    if job.loaded.is_none()
-        && queue.has_other_copies()
-        && job.retention != DeadLetterRetention::None
-    {
+    if job.loaded.is_none() && queue.has_other_copies() && job.way.is_kept() {
         return engine.hold_dead_letter(queue, attempt_of(job), DeadLetterFailure::Unreadable);
     }
     let sent = match &queue.role {
         QueueRole::DelayStore(_, exchange) => {
             delayed::release(engine, queue, exchange, job).map_err(Unsent::from)
         }
-        _ if job.retention == DeadLetterRetention::UntilStored && job.progress.is_refused => {
+        _ if job.way != DeadLetterWay::KeepUntilConfirmed && job.progress.is_refused => {
             Err(DeadLetterFailure::Refused.into())
         }
         QueueRole::Queue(_) | QueueRole::Stream(_) => try_publish(engine, queue, job),
     };
     let Err(unsent) = sent else { return };
+    let settings = engine.settings_of(queue);
+    let attempt = routed_attempt_of(job, settings.dead_letter_routing_key.is_some());
     let (failure, if_dropped) = match unsent {
+        Unsent::Failed(why @ DeadLetterFailure::DiskAlarm) => {
+            return engine.hold_dead_letter(queue, attempt, why);
+        }
         Unsent::Cycle => (DeadLetterFailure::NoRoute, RemovalReason::DeadLetterCycle),
         Unsent::Failed(why @ DeadLetterFailure::Unreadable) => (why, RemovalReason::Unreadable),
-        Unsent::Failed(why @ DeadLetterFailure::Refused) => (why, RemovalReason::DeadLetterRefused),
+        Unsent::Failed(
+            why @ (DeadLetterFailure::Refused | DeadLetterFailure::DefaultQueueFull),
+        ) => (why, RemovalReason::DeadLetterRefused),
         Unsent::Failed(why) => (why, RemovalReason::DeadLetterUnroutable),
     };
     let strategy = match failure {
@@ -160,8 +191,8 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
         DeadLetterFailure::ExchangeMissing => DeathStrategy::Disabled,
         _ => DeathStrategy::AtMostOnce,
     };
-    match job.retention {
-        DeadLetterRetention::None => {
+    match job.way {
+        DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
             queue.add_dead_letter_to_history(
                 &engine.context,
                 job.removal(),
@@ -169,17 +200,10 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
             );
             queue.count_dead_letter(&engine.context, (job.reason, strategy), if_dropped);
         }
-        DeadLetterRetention::UntilStored => {
-            let has_exchange = engine.settings_of(queue).dead_letter_exchange.is_some();
-            let if_dropped = match job.reason {
-                DeathReason::DeliveryLimit if !has_exchange => RemovalReason::DeliveryLimit,
-                _ => if_dropped,
-            };
-            engine.send_to_default_queue(queue, job, strategy, if_dropped);
+        DeadLetterWay::KeepWhileRoom | DeadLetterWay::Keep => {
+            engine.send_to_default_queue(queue, job, attempt, (strategy, if_dropped));
         }
-        DeadLetterRetention::UntilConfirmed => {
-            engine.hold_dead_letter(queue, attempt_of(job), failure);
-        }
+        DeadLetterWay::KeepUntilConfirmed => engine.hold_dead_letter(queue, attempt, failure),
     }
 }
 
@@ -277,6 +301,9 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
         seed: job.progress.seed,
     };
     let route = routing.route(engine, queue, exchange)?;
+    if job.way.is_kept() {
+        engine.check_room_on(&route, &job.progress)?;
+    }
     let mut progress = job.progress.clone();
     route.send_replies_once(engine, &message, &mut progress);
     let count = letter.meta.delivery_count;
@@ -304,7 +331,7 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     for part in &parts {
         part.admit_internal(engine, &message);
     }
-    let attempt = (attempt_of(job), progress);
+    let attempt = (routed_attempt_of(job, new_key.is_some()), progress);
     engine.send_dead_letter(queue, attempt, job.removal(), &parts, |part| match &fresh {
         Some((meta, message)) if is_fresh(part) => (meta, message),
         _ => (&letter.meta, &message),

@@ -1,5 +1,5 @@
 //! The files that hold dead letters without a source queue, on their way to a default dead-letter
-//! queue. `give_up`, `unleased` and a rollback write them, and `session::dead_letter_files` publishes them.
+//! queue. `give_up`, `unleased`, a deletion and a rollback write them, and `session::dead_letter_files` publishes them.
 //!
 //! A file needs no majority and no target queue, so it can be written while the node stops or is cut
 //! off.
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp::Properties;
 use broker_core::QueueName;
-use broker_core::dead_letter::{self, Death};
+use broker_core::dead_letter::{self, DeadLetterWay, Death};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -95,6 +95,17 @@ pub(crate) fn encode_dead_letter(
     reason: &'static str,
     out: &mut Vec<u8>,
 ) {
+    encode_dead_letter_for(DeadLetterWay::Keep, queue, blob, reason, out);
+}
+
+/// Like [`encode_dead_letter`], for one that may give way.
+pub(super) fn encode_dead_letter_for(
+    way: DeadLetterWay,
+    queue: &QueueName,
+    blob: &Blob<'_>,
+    reason: &'static str,
+    out: &mut Vec<u8>,
+) {
     let death = Death {
         queue: queue.as_str(),
         reason,
@@ -105,7 +116,11 @@ pub(crate) fn encode_dead_letter(
         history: None,
     };
     let original = Properties::trusted(blob.properties);
-    let properties = dead_letter::record_death(original, blob.dead_lettered, &death);
+    let mut properties = dead_letter::record_death(original, blob.dead_lettered, &death).ok();
+    if way == DeadLetterWay::KeepWhileRoom {
+        properties =
+            properties.and_then(|it| dead_letter::mark_giving_way(Properties::trusted(&it)));
+    }
     let message = NewMessage {
         properties: properties.as_deref().unwrap_or(blob.properties),
         dead_lettered: true,

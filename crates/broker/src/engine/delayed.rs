@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use amqp::{Properties, PropertiesBuilder, Value};
+use broker_core::dead_letter::DeadLetterWay;
 use broker_core::metadata::{ExchangeRecord, Metadata, QueueRecord, Vhost};
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
@@ -23,6 +24,7 @@ use crate::base::clock;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
+use crate::stats::deaths::DeathStrategy;
 use crate::stats::incidents::DeadLetterFailure;
 
 const DELAY_HEADER: &str = "x-delay";
@@ -132,6 +134,8 @@ pub(crate) fn release(
         let found = vhost.exchange(exchange.as_str());
         found.is_some_and(|found| found.record().delay_store == Some(store.id))
     });
+    let record = vhost.and_then(|vhost| vhost.exchange(exchange.as_str()));
+    let keeps_unrouted = record.is_some_and(|found| metadata.keeps_unrouted_of(found.record()));
     vhost
         .and_then(|vhost| vhost.route(&request, &mut routed).ok())
         .ok_or(DeadLetterFailure::ExchangeMissing)?;
@@ -155,15 +159,21 @@ pub(crate) fn release(
         progress.in_histories = !routed.histories.is_empty();
     }
     let route = Route::resolve(engine, &store.vhost, &routed);
+    engine.check_room_on(&route, &progress)?;
     route.send_replies_once(engine, &message, &mut progress);
     if route.is_empty() && !route.has_replies() {
-        tracing::debug!(vhost = %store.vhost, %exchange, "dropped an unroutable delayed message");
         let outcome = if progress.is_accepted() || progress.in_histories {
             RemovalReason::DeadLettered
         } else {
             RemovalReason::DeadLetterUnroutable
         };
-        engine.finish_dead_letter(store, attempt_of(job), job.removal(), outcome);
+        let mut attempt = attempt_of(job);
+        if keeps_unrouted && outcome == RemovalReason::DeadLetterUnroutable {
+            attempt.way = DeadLetterWay::KeepWhileRoom;
+            engine.send_to_default_queue(store, job, attempt, (DeathStrategy::AtMostOnce, outcome));
+        } else {
+            engine.finish_dead_letter(store, attempt, job.removal(), outcome);
+        }
         return Ok(());
     }
     let now = clock::now();

@@ -4,15 +4,18 @@
 //! file (`dead_letter_files`). It stays parked until that file is synced, which bounds what waits here.
 //! One blocking task writes all that has been given up since its last turn.
 //!
-//! A message is dropped only if that queue is off, the message is larger than that queue, or the file
-//! cannot be written.
+//! While that queue is full, or too many files wait for it, such publishes do not time out. What is given
+//! up all the same, as at a stop, enters it regardless. A message is dropped only if that queue is off,
+//! or the file cannot be written.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::sync::Arc;
 
 use broker_core::channel::PublishOutcome;
-use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, GiveUpReason};
+use broker_core::dead_letter::{
+    DEFAULT_DEAD_LETTER_QUEUE, DeadLetterCause, DeadLetterRules, GiveUpReason,
+};
 use broker_core::queue::{RemovalCounts, RemovalReason};
 use broker_core::settings::QueueKind;
 use broker_core::{Refusal, VhostName};
@@ -49,16 +52,25 @@ struct GivenUp {
 }
 
 impl Engine {
-    /// Returns whether the publishes that are given up for a queue go to the default dead-letter
-    /// queue. Only a quorum queue has a setting of its own for that.
+    /// Returns whether the default dead-letter queue would take a publish that is given up for a queue
+    /// now. If not, acks must wait for that publish.
     pub(crate) fn keeps_given_up(&self, queue: &Queue) -> bool {
+        self.uses_default_queue_for_given_up(queue)
+            && self.context.dead_letter_room.takes_given_up(&queue.vhost)
+    }
+
+    pub(super) fn uses_default_queue_for_given_up(&self, queue: &Queue) -> bool {
         let metadata = self.metadata.read();
-        match metadata.queue_by_id(queue.id) {
-            Some(record) if queue.kind == QueueKind::Quorum => {
-                record.settings.default_dead_letter_queue
+        let is_on = metadata.defaults().quorum.default_dead_letter_queue;
+        let rules = match metadata.queue_by_id(queue.id) {
+            Some(record)
+                if queue.kind != QueueKind::Stream && !queue.is_default_dead_letter_queue =>
+            {
+                DeadLetterRules::of(&record.settings)
             }
-            _ => metadata.defaults().quorum.default_dead_letter_queue,
-        }
+            _ => DeadLetterRules::without_settings(is_on, false),
+        };
+        rules.way(DeadLetterCause::GivenUp).is_kept()
     }
 
     /// Completes what was parked for a queue and will not enter it. Messages with confirms are nacked,
@@ -106,7 +118,7 @@ impl Engine {
                 reason,
                 messages,
             };
-            if self.keeps_given_up(queue) {
+            if self.uses_default_queue_for_given_up(queue) {
                 self.write_later(given_up);
             } else {
                 self.finish(given_up, false);
@@ -173,9 +185,7 @@ impl Engine {
     /// Writes the messages of one virtual host. Returns false if they are to be dropped.
     fn write_file(&self, vhost: &VhostName, batch: &[GivenUp]) -> bool {
         let (files, dir) = (&self.dead_letter_files, &self.context.data_dir);
-        // Files pile up while the default dead-letter queue has no majority.
-        let has_space = files.bytes() <= self.context.flow.options.parked_disk_max_bytes;
-        if !has_space || self.metadata.read().vhost(vhost).is_err() {
+        if self.metadata.read().vhost(vhost).is_err() {
             return false;
         }
         let messages = batch.iter().flat_map(|given_up| &given_up.messages);
@@ -202,25 +212,12 @@ impl Engine {
             for (message, _) in &given_up.messages {
                 let bytes = message.read()?;
                 let blob = Blob::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
-                if self.fits_default_queue(message) {
-                    encode_dead_letter(
-                        &given_up.queue.name,
-                        &blob,
-                        given_up.reason.name(),
-                        &mut encoded,
-                    );
-                    dead_letter_file::write_record(out, &encoded)?;
-                }
+                let (queue, reason) = (&given_up.queue.name, given_up.reason.name());
+                encode_dead_letter(queue, &blob, reason, &mut encoded);
+                dead_letter_file::write_record(out, &encoded)?;
             }
         }
         dead_letter_file::write_end(out)
-    }
-
-    /// Returns false for a message that would displace all other dead letters, and then be dropped
-    /// itself.
-    fn fits_default_queue(&self, message: &ParkedMessage) -> bool {
-        let limits = self.metadata.read().defaults().default_dead_letter_queues;
-        message.len <= limits.queue_bytes_max()
     }
 
     /// Counts the messages, and reports their outcomes.
@@ -228,8 +225,7 @@ impl Engine {
         let (queue, reason) = (&given_up.queue, given_up.reason);
         let (mut counts, mut completions) = (RemovalCounts::default(), Vec::new());
         for (message, completion) in given_up.messages {
-            let is_kept = is_written && self.fits_default_queue(&message);
-            let outcome = if is_kept {
+            let outcome = if is_written {
                 RemovalReason::DefaultDeadLetterQueue
             } else {
                 RemovalReason::of_given_up(reason)

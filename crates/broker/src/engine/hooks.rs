@@ -83,6 +83,9 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// be cut off from.
     fn is_live_peer(&self, node: NodeId) -> bool;
 
+    /// Returns whether another node leads the queue, and is live.
+    fn has_live_leader(&self, queue: &Queue) -> bool;
+
     /// Returns the change that deletes a queue which has found itself unused, unless that must wait.
     fn unused_queue_removal(&self, queue: &Queue, why: QueueDeleteReason)
     -> Option<MetadataChange>;

@@ -33,7 +33,7 @@ impl Engine {
                     log_unknown_arguments(&record.vhost, "queue", record.name.as_str(), &unknown);
                     // This starts the queue's expiry timer (`x-expires`).
                     self.activate_queue(&self.add_declared_queue(self.new_queue(record)));
-                    self.retry_dead_letters(&record.vhost);
+                    self.try_held_routes(&record.vhost, None);
                 }
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
                 MetadataEvent::QueueReconfigured { record } => {
@@ -61,7 +61,7 @@ impl Engine {
                     created: true,
                 } => {
                     self.recent_histories.replay(self, vhost, binding);
-                    self.retry_dead_letters(vhost);
+                    self.try_held_routes(vhost, Some(binding));
                 }
                 MetadataEvent::ExchangeDeclared {
                     record,

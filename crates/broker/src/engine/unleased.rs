@@ -26,7 +26,6 @@ use super::Engine;
 use super::dead_letter_files::encode_dead_letter;
 use crate::base::error::OpenError;
 use crate::base::offload;
-use crate::format::batch::Blob;
 use crate::format::dead_letter_file;
 use crate::format::ids::first_id_after;
 use crate::log::LOCAL_GROUP;
@@ -84,23 +83,26 @@ impl Engine {
         local_index
     }
 
-    /// Saves the unleased messages of the queues that a change has deleted. Call it before they are
-    /// removed.
+    /// Saves the unleased messages and the pending dead letters of the queues that a change has deleted.
+    /// Call it before they are removed.
     pub(super) fn save_unleased_of_change(&self, events: &[MetadataEvent]) {
         for event in events {
             if let MetadataEvent::QueueDeleted { record, why } = event
                 && *why != QueueDeleteReason::VhostDeleted
                 && let Some(queue) = self.context.queue(record.id)
             {
+                let first = self.unleased.first_id(&queue);
+                self.save_pending_dead_letters(&queue, &record.settings, first);
                 self.save_unleased(&queue);
             }
         }
     }
 
-    /// Saves the unleased messages of the queues that a snapshot of the metadata lacks. Call it
+    /// Saves the same messages of the queues that a snapshot of the metadata lacks. Call it
     /// before the snapshot is stored. A snapshot does not say why a queue was deleted.
     pub(crate) fn save_unleased_of_snapshot(&self, blob: &[u8]) -> Result<(), OpenError> {
-        if self.unleased.mark.lock().is_none() {
+        let has_dead_letters = !self.context.dead_letter_room.backlogs().is_empty();
+        if self.unleased.mark.lock().is_none() && !has_dead_letters {
             return Ok(());
         }
         let snapshot = MetadataStore::new(Metadata::default(), None);
@@ -108,6 +110,10 @@ impl Engine {
         let metadata = snapshot.read();
         for queue in self.context.queues.iter() {
             if metadata.queue_by_id(queue.id).is_none() && metadata.vhost(&queue.vhost).is_ok() {
+                if !queue.is_delay_store() {
+                    let first = self.unleased.first_id(&queue);
+                    self.save_pending_dead_letters(&queue, &self.settings_of(&queue), first);
+                }
                 self.save_unleased(&queue);
             }
         }
@@ -133,13 +139,7 @@ impl Engine {
         let Some((last, messages)) = queue.refuse_publishes(first) else {
             return;
         };
-        let keeps = self
-            .metadata
-            .read()
-            .defaults()
-            .quorum
-            .default_dead_letter_queue;
-        if !keeps {
+        if !self.uses_default_queue_for_given_up(queue) {
             queue.count_before_deletion(&self.context, RemovalReason::DeadLetterDropped, messages);
             tracing::warn!(vhost = %queue.vhost, queue = %queue.name, messages,
                 "dropped messages that this node accepted while it was cut off: their queue was \
@@ -170,7 +170,6 @@ impl Engine {
         out: &mut dyn Write,
         outcomes: &mut Outcomes,
     ) -> io::Result<()> {
-        let limits = self.metadata.read().defaults().default_dead_letter_queues;
         dead_letter_file::write_header(out, &queue.vhost, &queue.name)?;
         let (mut next, mut encoded) = (*ids.start(), Vec::new());
         while let Some((id, loaded)) = queue.load_first_from(&self.context, next)
@@ -179,10 +178,6 @@ impl Engine {
             next = EntryId(id.0 + 1);
             let reason = match loaded.as_ref().and_then(|loaded| loaded.blob()) {
                 None => RemovalReason::Unreadable,
-                // It would displace all other dead letters, and then be dropped itself.
-                Some(blob) if size_in_quorum_queue(&blob) > limits.queue_bytes_max() => {
-                    RemovalReason::DeadLetterRefused
-                }
                 Some(blob) => {
                     encode_dead_letter(
                         &queue.name,
@@ -226,11 +221,6 @@ struct Outcomes {
     observed: Vec<(EntryId, RemovalReason)>,
 }
 
-fn size_in_quorum_queue(blob: &Blob<'_>) -> u64 {
-    let lengths = blob.lengths();
-    u64::from(lengths.properties) + u64::from(lengths.body)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -242,7 +232,7 @@ mod tests {
     use crate::engine::route::Route;
     use crate::engine::testing;
     use crate::engine::transient::TransientBatch;
-    use crate::format::batch::{EntryMeta, NewMessage};
+    use crate::format::batch::{Blob, EntryMeta, NewMessage};
     use crate::format::dead_letter_file::DeadLetterReader;
     use crate::log::completion::Completion;
 

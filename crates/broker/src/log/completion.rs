@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use broker_core::channel::PublishOutcome;
-use broker_core::dead_letter::DeathReason;
+use broker_core::dead_letter::{DeadLetterWay, DeathReason};
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
 use parking_lot::Mutex;
@@ -201,23 +201,16 @@ impl CommitReceipt {
     }
 }
 
-/// How long the source queue keeps a dead letter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DeadLetterRetention {
-    /// The message has already left the queue.
-    None,
-    /// Until any queue has it: a target of its only attempt, or the default dead-letter queue.
-    UntilStored,
-    /// Until every target has it.
-    UntilConfirmed,
-}
-
 /// One attempt to publish a dead letter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadLetterAttempt {
     pub(crate) entry: EntryId,
     pub(crate) reason: DeathReason,
-    pub(crate) retention: DeadLetterRetention,
+    pub(crate) way: DeadLetterWay,
+    /// A hash that dead letters with the same route share.
+    pub(crate) route: u64,
+    /// The default dead-letter queue and the bytes that are reserved in it, if any are.
+    pub(crate) reservation: Option<(QueueId, u64)>,
     /// Set if the target is the default dead-letter queue, to the strategy that counts the death.
     pub(crate) fallback: Option<DeathStrategy>,
 }

@@ -31,12 +31,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use broker_core::accounting::release;
-use broker_core::dead_letter::GiveUpReason;
+use broker_core::dead_letter::{DeadLetterBlock, GiveUpReason};
 use broker_core::flow::{
     CapacityLimits, DiskLimit, DiskPass, Fullness, FullnessChange, OverfullLine, QueueSubject,
     UnderfullLine,
 };
-use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, QueueCounts, RemovalReason};
 use broker_core::settings::{Overflow, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
@@ -148,6 +147,8 @@ pub(crate) struct AdmissionState {
     /// The queue's own memory limit. If the overflow mode holds no publishers at the capacity, it
     /// holds none at this limit either.
     memory: MemoryLimit,
+    /// Set while dead letters without a place block the queue's publishers.
+    pub(crate) dead_letter_block: Option<DeadLetterBlock>,
     /// The disk limit, of this node or another, that holds the queue's publishers.
     disk_hold: Option<DiskLimit>,
     /// Whether workers may pass `disk_hold`.
@@ -233,6 +234,7 @@ impl AdmissionState {
             over_share: false,
             is_out_of_memory: false,
             memory: MemoryLimit::of(settings),
+            dead_letter_block: None,
             disk_hold: None,
             is_open_to_workers: false,
             disk_charge: None,
@@ -305,6 +307,9 @@ impl AdmissionState {
         if self.lacks_memory() || self.is_out_of_memory {
             return Some(HoldReason::Memory(queue));
         }
+        if self.dead_letter_block.is_some() {
+            return Some(HoldReason::DeadLetters(queue));
+        }
         let overfull = self.fullness.is_overfull();
         overfull.then_some(HoldReason::Capacity(queue))
     }
@@ -330,12 +335,17 @@ impl AdmissionState {
     /// Returns whether no shortage of the queue or the node keeps publishes out, whatever the
     /// queue's capacity.
     fn has_resources(&self, context: &QueueContext) -> bool {
-        !self.lacks_memory() && self.disk_limit().is_none() && !context.flow.alarms.any()
+        !self.lacks_memory()
+            && self.dead_letter_block.is_none()
+            && self.disk_limit().is_none()
+            && !context.flow.alarms.any()
     }
 
     /// Returns whether only consumers can end the hold on the queue's publishers.
     fn needs_draining(&self) -> bool {
-        self.fullness.is_overfull() || self.disk_limit().is_some()
+        self.fullness.is_overfull()
+            || self.disk_limit().is_some()
+            || self.dead_letter_block.is_some()
     }
 
     /// Returns whether only the leader can tell if the queue has capacity. Otherwise each restart of a
@@ -464,6 +474,7 @@ impl AdmissionControl {
             || state.memory.limit_bytes.is_some()
             || state.disk_charge.is_some();
         let busy = state.lacks_memory()
+            || state.dead_letter_block.is_some()
             || state.disk_hold.is_some()
             || state.absent_home.is_some()
             || !state.wait_list.is_empty()
@@ -769,6 +780,25 @@ impl AdmissionControl {
         }
     }
 
+    /// Sets whether dead letters block the queue's publishers. Returns whether that has changed.
+    pub(crate) fn set_dead_letter_block(
+        &self,
+        context: &QueueContext,
+        queue: &Queue,
+        block: Option<DeadLetterBlock>,
+    ) -> bool {
+        if block.is_none() && self.is_unrestricted() {
+            return false;
+        }
+        let mut state = self.state();
+        let has_changed = std::mem::replace(&mut state.dead_letter_block, block) != block;
+        if has_changed {
+            self.set_flags(&state);
+            context.flow.watch(queue.id);
+        }
+        has_changed
+    }
+
     /// Handles a closed channel whose parked messages are still to be enqueued. A commit that waits
     /// for admission is dropped.
     pub(crate) fn keep_parked(&self, channel: &ChannelState) {
@@ -919,7 +949,7 @@ impl AdmissionControl {
         }
         state.retries.is_check_due = true;
         let home_timeout = state.check_home(context, queue);
-        let (overdue, late) = state.take_overdue(context, queue.id, now, home_timeout);
+        let (overdue, late) = state.take_overdue(context, queue, now, home_timeout);
         for channel in &late {
             // This resumes a client that obeys `channel.flow`, before its publishes are refused.
             channel.time_out_hold(&context.flow, queue.id);
@@ -976,7 +1006,7 @@ impl AdmissionState {
     fn take_overdue(
         &mut self,
         context: &QueueContext,
-        queue: QueueId,
+        queue: &Queue,
         now: Timestamp,
         home_timeout: Option<Millis>,
     ) -> (Vec<ParkedPublish>, Vec<Arc<ChannelState>>) {
@@ -991,13 +1021,18 @@ impl AdmissionState {
         let earliest = alarms.cleared_at().max(self.waited_for_disk_at);
         let waited = |since: Timestamp| now.since(since.max(earliest));
         let timeout = home_timeout.unwrap_or(hold_timeout);
+        // A publish that cannot be nacked goes on waiting while there is no other place for it.
+        let has_place = context.dead_letter_room.takes_given_up(&queue.vhost);
+        let must_stay = |parked: &ParkedPublish| !has_place && parked.plain_publisher().is_some();
         // An admitted commit is never refused.
-        let overdue = self
-            .wait_list
-            .take_heads(|head| waited(head.since) >= timeout && !head.is_commit_part());
+        let overdue = self.wait_list.take_heads(|head| {
+            waited(head.since) >= timeout && !head.is_commit_part() && !must_stay(head)
+        });
         let is_late = |since| waited(since) >= hold_timeout && home_timeout.is_none();
-        let late = self.wait_list.iter().map(|line| &line.channel);
-        let late = late.filter(|channel| channel.held_since(queue).is_some_and(is_late));
+        let lines = self.wait_list.iter();
+        let late = lines.filter(|line| !line.parked.front().is_some_and(must_stay));
+        let late = late.map(|line| &line.channel);
+        let late = late.filter(|channel| channel.held_since(queue.id).is_some_and(is_late));
         (overdue, late.cloned().collect())
     }
 }

@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 
 use super::changes::QueueChanges;
 use super::dead_letter::DeadLettersInFlight;
+use super::dead_letter::room::DeadLetterRoom;
 use super::dead_letter::waits::WaitingSources;
 use super::map::QueueMap;
 use super::observer::QueueObserver;
@@ -76,6 +77,7 @@ pub(crate) struct QueueContext {
     pub(crate) publishing: PublishingChannels,
     pub(super) observer: Option<Arc<dyn QueueObserver>>,
     pub(crate) waiting_sources: WaitingSources,
+    pub(crate) dead_letter_room: DeadLetterRoom,
     pub(crate) activity: Arc<Activity>,
     /// Queues that are due for `Queue::check_records`.
     pub(crate) queues_to_check: Mutex<BTreeSet<QueueId>>,
@@ -139,6 +141,7 @@ impl QueueContext {
             publishing: PublishingChannels::default(),
             observer,
             waiting_sources: WaitingSources::default(),
+            dead_letter_room: DeadLetterRoom::default(),
             activity: Arc::default(),
             queues_to_check: Mutex::default(),
             queues_with_keys: Mutex::default(),

@@ -1,7 +1,9 @@
 //! The queue's part of dead-lettering. It counts deaths, collects the dead letters in order, and
 //! keeps those that their targets have not accepted. `engine::dead_letter` publishes them.
 
+mod held_routes;
 mod reads;
+pub(crate) mod room;
 pub(crate) mod waits;
 
 use std::mem;
@@ -10,13 +12,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use broker_core::Timestamp;
-use broker_core::dead_letter::DeathReason;
+use broker_core::dead_letter::{DeadLetterWay, DeathReason};
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, Expiry, RemovalReason};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use self::waits::DeadLetterWait::Target;
+use self::held_routes::HeldRoutes;
+use self::waits::DeadLetterWait::{DiskSpace, Room, Target};
 use super::context::QueueContext;
 use super::history::Initiator;
 use super::observer::QueueEvent;
@@ -24,7 +27,7 @@ use super::{Deferred, Queue, QueueState};
 use crate::base::clock;
 use crate::base::wait::until;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
-use crate::log::completion::DeadLetterRetention;
+use crate::log::completion::DeadLetterAttempt;
 use crate::log::republish_progress::{ProgressTable, RepublishDestination, RepublishProgress};
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::history::{Removal, RemovalCause};
@@ -96,7 +99,11 @@ impl Queue {
             is_removed = machine.entry(entry).is_some();
             machine.remove_dead_letters(&[entry], outcome, effects);
         });
+        let mut followers = Vec::new();
         let is_released = self.with_state(|state| {
+            if let Some(letters) = &mut state.dead_letters {
+                followers = letters.held_routes.take_followers(entry);
+            }
             match death {
                 _ if !is_removed || self.is_delay_store() => {}
                 Some((reason, strategy)) => {
@@ -111,6 +118,11 @@ impl Queue {
         });
         if is_released == Some(true) {
             self.report_held(context, None);
+        }
+        if !followers.is_empty() {
+            self.with_machine(context, deferred, |machine, _, effects| {
+                machine.retry_dead_letters_among(&followers, effects);
+            });
         }
     }
 
@@ -153,10 +165,10 @@ impl Queue {
         }
         context.dead_letters_in_flight.submit();
         deferred.has_dead_letters = true;
-        let retention = match letter.kept {
-            false => DeadLetterRetention::None,
-            true if state.machine.is_at_least_once() => DeadLetterRetention::UntilConfirmed,
-            true => DeadLetterRetention::UntilStored,
+        let way = if letter.kept {
+            state.machine.way_of_pending(letter.reason)
+        } else {
+            DeadLetterWay::PublishOnce
         };
         let letters = state.dead_letters.get_or_insert_default();
         let progress = letters
@@ -168,7 +180,7 @@ impl Queue {
             reason: letter.reason,
             delivery_count: letter.delivery_count,
             acquired_count: letter.acquired_count,
-            retention,
+            way,
             history: letter.history,
             progress,
         });
@@ -212,12 +224,25 @@ impl Queue {
     pub(crate) fn hold_dead_letter(
         self: &Arc<Self>,
         context: &QueueContext,
-        entry: EntryId,
+        attempt: DeadLetterAttempt,
         why: DeadLetterFailure,
         deferred: &mut Deferred,
     ) {
+        let entry = attempt.entry;
         self.with_machine(context, deferred, |machine, now, effects| {
             machine.dead_letter_failed(now, &[entry], effects);
+        });
+        self.with_state(|state| {
+            if state.machine.entry(entry).is_some() {
+                let letters = state.dead_letters.get_or_insert_default();
+                letters.held_routes.add(entry, attempt.route);
+            }
+            let wait = match why {
+                DeadLetterFailure::DefaultQueueFull => Room,
+                DeadLetterFailure::DiskAlarm => DiskSpace,
+                _ => return,
+            };
+            context.waiting_sources.add(wait, self.id, clock::now());
         });
         self.report_held(context, Some(why));
     }
@@ -251,6 +276,21 @@ impl Queue {
         context.report_incident(self, kind);
     }
 
+    /// Ends the report of held dead letters if none is left, as after a purge.
+    pub(crate) fn forget_held_if_none(&self, context: &QueueContext) {
+        let was_held = self.with_state_unloaded(|state| {
+            let is_empty = state.machine.counts().dead_lettering == 0;
+            let Some(letters) = state.dead_letters.as_deref_mut().filter(|_| is_empty) else {
+                return false;
+            };
+            letters.held_routes = HeldRoutes::default();
+            letters.held.is_some()
+        });
+        if was_held == Some(true) {
+            self.report_held(context, None);
+        }
+    }
+
     /// Stores an application's reason for rejecting a delivery. Returns whether the channel has
     /// that delivery.
     pub(crate) fn set_application_reason(
@@ -273,7 +313,7 @@ pub(crate) struct DeadLetterJob {
     pub(crate) reason: DeathReason,
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
-    pub(crate) retention: DeadLetterRetention,
+    pub(crate) way: DeadLetterWay,
     /// The message's delivery history, if one was recorded.
     pub(crate) history: Option<Box<DeliveryHistory>>,
     /// The progress of earlier attempts.
@@ -310,6 +350,7 @@ pub(crate) struct OutgoingDeadLetters {
     pub(super) read: Option<(EntryId, Option<LoadedBlob>)>,
     /// Why dead letters are held, and since when (milliseconds since the Unix epoch).
     pub(crate) held: Option<(DeadLetterFailure, u64)>,
+    held_routes: HeldRoutes,
     /// For each message that some targets refused, the targets that have it.
     pub(crate) progress: ProgressTable,
 }

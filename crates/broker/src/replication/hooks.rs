@@ -100,6 +100,11 @@ impl ClusterHooks for Replication {
         self.queue_calls.distribute_grants(queue, grants);
     }
 
+    fn has_live_leader(&self, queue: &Queue) -> bool {
+        let leader = self.local.queue_leader(queue);
+        matches!(leader, Leader::Remote(node) if ClusterHooks::is_live_peer(self, node))
+    }
+
     fn is_live_peer(&self, node: NodeId) -> bool {
         node != self.local.me()
             && self.local.address(node).is_some()

@@ -18,6 +18,9 @@ use super::pending_copies::PendingCopies;
 /// Space that is kept free above the limit. Acks must be written before they free any space.
 pub const RESERVE_FOR_ACKS_BYTES: u64 = storage::RESERVE_BYTES_DEFAULT;
 
+/// The alarm is near when less than the volume divided by this can be used before it.
+const NEAR_ALARM_DIVISOR: u64 = 50;
+
 const SAMPLE_EVERY_MS: u64 = 1_000;
 /// The number of samples kept, which covers five minutes.
 const SAMPLES_MAX: usize = 300;
@@ -72,6 +75,24 @@ impl DiskSpace {
     /// Returns the free bytes at the last check.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the size of the stored data and the free space together, or `u64::MAX` before the first
+    /// check.
+    pub(crate) fn volume_bytes(&self) -> u64 {
+        let last = self.samples.lock().back().copied();
+        let used_bytes = last.map_or(0, |last| last.journal_bytes + last.uncapped_bytes);
+        match self.free_bytes().saturating_add(used_bytes) {
+            0 => u64::MAX,
+            bytes => bytes,
+        }
+    }
+
+    /// Returns whether the free space is about to set the disk alarm, or has done so.
+    pub(crate) fn is_alarm_near(&self) -> bool {
+        let volume_bytes = self.volume_bytes();
+        volume_bytes != u64::MAX
+            && self.spare_bytes.load(Ordering::Relaxed) < volume_bytes / NEAR_ALARM_DIVISOR
     }
 
     /// Returns whether the file system was out of inodes at the last check.

@@ -64,15 +64,18 @@ impl Node {
         Ok(())
     }
 
-    /// Keeps each default dead-letter queue, and all of them together, within their sizes.
-    pub(crate) fn enforce_default_queue_limits(&self) {
-        self.engine.enforce_default_queue_limits(|queue| {
+    /// Measures the room for dead letters, and acts on it.
+    pub(crate) fn tick_dead_letter_room(&self, now: Timestamp) {
+        self.engine.tick_dead_letter_room(now, |queue| {
+            let local = queue.with_state_unloaded(|state| state.machine.counts());
+            let local = local.unwrap_or_default();
             // A local replica is more recent than the leader's report, but there may be none.
             let replication = self.replication.as_ref();
-            let reported = replication.and_then(|own| own.stats_from_leader(queue));
-            let reported = reported.map_or(0, |(counts, ..)| counts.ready_bytes);
-            let local = queue.with_state_unloaded(|state| state.machine.counts().ready_bytes);
-            reported.max(local.unwrap_or(0))
+            let replication = replication.filter(|_| self.context().is_remote(queue));
+            match replication.and_then(|own| own.stats_from_leader(queue)) {
+                Some((reported, ..)) if reported.messages() > local.messages() => reported,
+                _ => local,
+            }
         });
     }
 }

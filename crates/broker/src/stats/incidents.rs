@@ -17,7 +17,7 @@ use crate::base::clock;
 /// The maximum number of incidents kept for listings. Each takes about 200 bytes.
 pub const INCIDENTS_KEPT_MAX: usize = 1_000;
 
-/// Why a queue with at-least-once dead-lettering cannot deliver its dead letters.
+/// Why a queue cannot deliver its dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DeadLetterFailure {
     /// The dead-letter exchange does not exist.
@@ -28,6 +28,10 @@ pub enum DeadLetterFailure {
     Refused,
     /// The stored message cannot be read.
     Unreadable,
+    /// The default dead-letter queue is full.
+    DefaultQueueFull,
+    /// Each would be stored several times, and a disk alarm is set.
+    DiskAlarm,
 }
 
 impl fmt::Display for DeadLetterFailure {
@@ -41,6 +45,8 @@ impl fmt::Display for DeadLetterFailure {
                 "a target queue did not accept them: it is full, unreachable or changing its leader"
             }
             DeadLetterFailure::Unreadable => "a stored message cannot be read",
+            DeadLetterFailure::DefaultQueueFull => "the default dead-letter queue is full",
+            DeadLetterFailure::DiskAlarm => "each goes to several queues, and a disk alarm is set",
         })
     }
 }

@@ -154,7 +154,7 @@ async fn the_next_leader_sends_a_dead_letter_that_waited_for_a_target() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_drops_only_its_own_dead_letters_that_wait_for_a_target() {
+async fn a_deletion_diverts_only_its_own_dead_letters_that_wait_for_a_target() {
     let mut cluster = Cluster::with_source().await;
     cluster.declare_source("other").await;
     cluster.hold_dead_letter("source").await;

@@ -34,7 +34,9 @@ use broker::admin::QueueCursor;
 use broker_core::metadata::{QueueId, QueueRecord};
 use management_api::Problems;
 
-pub(super) use self::describe::{REDRIVE_STEP, capacity_cause, dead_letter_step, redrive_command};
+pub(super) use self::describe::{
+    REDRIVE_STEP, capacity_cause, dead_letter_block, dead_letter_step, redrive_command,
+};
 pub(crate) use self::link_checks::explain_links;
 pub(super) use self::queue_checks::{dead_letter_queues, keeps_default_dead_letters};
 use crate::base::blocking::run_blocking;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::alarms::blocking_alarms;
+use super::problems::dead_letter_block;
 use crate::access::{Caller, ClientFilter};
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
@@ -239,6 +240,14 @@ fn diagnose_channel(api: &Api, channel: &ChannelView) -> PublisherWhy {
                     ", which has refused {}",
                     counted(messages, "message")
                 ));
+            }
+            let metadata = broker.metadata();
+            let vhost = metadata.vhost(&by.vhost).ok();
+            let id = vhost.and_then(|vhost| Some(vhost.queue(by.queue.as_str())?.id));
+            drop(metadata);
+            let block = id.and_then(|id| broker.queue_flow(id)?.dead_letter_block);
+            if let Some((cause, step)) = block.map(dead_letter_block) {
+                text.push_str(&format!("; {cause}: {step}"));
             }
             HoldReason {
                 kind: "queue".into(),

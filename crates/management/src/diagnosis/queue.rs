@@ -15,8 +15,8 @@ use super::alarms::blocking_alarms;
 pub(crate) use super::bottleneck::Refusals;
 use super::bottleneck::{BacklogTimeout, Ceiling, QueueLoad};
 use super::problems::{
-    REDRIVE_STEP, capacity_cause, dead_letter_queues, dead_letter_step, keeps_default_dead_letters,
-    redrive_command,
+    REDRIVE_STEP, capacity_cause, dead_letter_block, dead_letter_queues, dead_letter_step,
+    keeps_default_dead_letters, redrive_command,
 };
 use super::saturation;
 use super::stream::explain_stream;
@@ -82,6 +82,7 @@ pub(crate) async fn diagnose(
     let blocked_worker = blocked_workers::find(&api, &clients).await;
     let (mut rendered, view) = run_blocking(move || {
         let flow = api.broker().queue_flow(record.id);
+        let block = flow.as_ref().and_then(|flow| flow.dead_letter_block);
         let holds = all_holds(&api, record.id, flow.as_ref(), remote);
         let mut load = queue_load(&api, &record, flow.as_ref(), &holds, &clients);
         load.blocked_worker = blocked_worker;
@@ -149,6 +150,15 @@ pub(crate) async fn diagnose(
             rendered.next = rendered
                 .next
                 .or_else(|| Some(dead_letter_step(&record, why)));
+        }
+        if let Some((cause, step)) = block.map(dead_letter_block) {
+            rendered
+                .text
+                .push_str(&format!("; it blocks its publishers, because {cause}"));
+            // Consumers cannot end this.
+            let held = view.as_ref().and_then(|view| view.dead_letters_held);
+            let exact = held.map(|(why, _)| dead_letter_step(&record, why));
+            rendered.next = Some(exact.unwrap_or_else(|| step.to_owned()));
         }
         if record.durable && api.broker().disk_saturation().is_some() {
             rendered.text.push_str(&format!(

@@ -10,6 +10,7 @@ use broker::admin::{
     DeadLetterFailure, GroupView, InFlightAccount, ObjectMemoryView, ReplicaDifference,
     SettingDifference, Slowness, Usage,
 };
+use broker_core::dead_letter::DeadLetterBlock;
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::{ExchangeRecord, QueueRecord};
 use broker_core::queue::RemovalCounts;
@@ -192,6 +193,7 @@ pub(crate) enum QueueCondition {
 pub(crate) enum BlockCause {
     Capacity(CapacityLimits),
     Memory,
+    DeadLetters(DeadLetterBlock),
     Disk(DiskLimit),
     /// The cause as it appears in the log.
     Other(String),

@@ -36,9 +36,9 @@ pub(crate) fn removal_reasons(view: &QueueView) -> BTreeMap<String, RemovalMeani
 pub(crate) fn eviction_text(reason: RemovalReason) -> Option<&'static str> {
     match reason {
         RemovalReason::Expired => Some("dropped at the age limit of the default dead-letter queue"),
-        RemovalReason::MaxLength => {
-            Some("dropped at the size limit of the default dead-letter queue")
-        }
+        RemovalReason::MaxLength => Some(
+            "dropped for want of space in the default dead-letter queue, after no route took it",
+        ),
         _ => None,
     }
 }

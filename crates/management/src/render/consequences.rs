@@ -144,7 +144,9 @@ fn dropped_text(dropped: &Dropped, is_counted: bool) -> String {
         DropCause::LongRoute => format!("their route beyond '{source}' is too long to check"),
     };
     if dropped.is_in_default_queue {
-        format!("{subject} expire in {DEFAULT_DEAD_LETTER_QUEUE}, because {why}")
+        format!(
+            "{subject} go to {DEFAULT_DEAD_LETTER_QUEUE} and can be displaced there, because {why}"
+        )
     } else {
         format!("{subject} be dropped, because {why}")
     }

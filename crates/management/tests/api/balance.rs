@@ -16,9 +16,11 @@ async fn take(admin: &Http, queue: &str, ackmode: &str) {
 }
 
 /// Rejects one message in a new queue `work`, whose dead-letter exchange does not exist.
+/// A classic one is auto-delete, and so drops its dead letter.
 async fn reject_without_target(admin: &Http, kind: &str) {
     let arguments = json!({"x-queue-type": kind, "x-dead-letter-exchange": "nowhere"});
-    admin.declare("work", arguments).await;
+    let queue = json!({"durable": true, "auto_delete": kind == "classic", "arguments": arguments});
+    admin.create("/api/queues/%2F/work", queue).await;
     admin.publish("work", "x").await;
     take(admin, "work", "reject_requeue_false").await;
 }

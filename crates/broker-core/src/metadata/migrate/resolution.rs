@@ -23,14 +23,15 @@ pub(in crate::metadata) fn defaults_in_effect(
 }
 
 impl Metadata {
-    /// Returns how the settings of a queue differ from the current rules. From the floor on, only the
-    /// exceptions of `rule_upgrade` remain.
+    /// Returns how the settings of a queue differ from the current rules. Once every feature is
+    /// enabled, only the exceptions of `rule_upgrade` remain.
     pub(in crate::metadata) fn deviations_of(&self, queue: QueueId) -> Deviations {
         Deviations {
             precedence: self.defaults_precedence(queue),
             ignores_work_keys: !self.has_feature(Feature::MessageAccounting),
             merges_work_keys: !self.has_feature(Feature::CompatibleDeclarations),
             ignores_tightening: !self.has_feature(Feature::DeliveryControls),
+            quorum_lacks_reject_publish_dlx: !self.has_feature(Feature::SafeDefaults),
         }
     }
 }

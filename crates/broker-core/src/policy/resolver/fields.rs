@@ -92,10 +92,11 @@ impl Resolver<'_> {
             dead_letter_strategy: self
                 .word(rows::DEAD_LETTER_STRATEGY, strategy)
                 .unwrap_or(base.dead_letter_strategy),
-            default_dead_letter_queue: is_quorum
-                && self
-                    .flag(rows::DEFAULT_DEAD_LETTER_QUEUE)
-                    .unwrap_or(base.default_dead_letter_queue),
+            default_dead_letter_queue: self
+                .flag(rows::DEFAULT_DEAD_LETTER_QUEUE)
+                .unwrap_or(base.default_dead_letter_queue),
+            // `Metadata::effective_settings_of` takes this from the queue's record.
+            is_ephemeral: false,
             max_priority: self.get(rows::MAX_PRIORITY, |value| {
                 u8::try_from(value.as_integer()?).ok()
             }),
@@ -241,8 +242,9 @@ impl Resolver<'_> {
         let overflow = self
             .word(rows::OVERFLOW, Overflow::parse)
             .unwrap_or_default();
-        // rabbitmq: quorum queues use `drop-head` in place of `reject-publish-dlx`
-        if (overflow, self.inputs.kind) == (Overflow::RejectPublishDlx, QueueKind::Quorum) {
+        if self.inputs.deviations.quorum_lacks_reject_publish_dlx
+            && (overflow, self.inputs.kind) == (Overflow::RejectPublishDlx, QueueKind::Quorum)
+        {
             self.discard(rows::OVERFLOW);
             return Overflow::DropHead;
         }

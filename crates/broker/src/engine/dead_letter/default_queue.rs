@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::channel::PublishOutcome;
-use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, DeadLetterWay, mark_giving_way};
 use broker_core::queue::RemovalReason;
 use broker_core::{Millis, Timestamp, VhostName};
 use tokio::sync::mpsc;
 
-use super::{DeadLetter, attempt_of};
+use super::DeadLetter;
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
-use crate::format::batch::{Blob, EntryMeta, NewMessage};
-use crate::log::completion::{Completion, PeerReceipt};
+use crate::format::batch::{Blob, EntryMeta};
+use crate::log::completion::{Completion, DeadLetterAttempt, PeerReceipt};
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::deaths::DeathStrategy;
@@ -37,7 +37,7 @@ impl PeerReceipt for OutcomeSender {
 }
 
 impl Engine {
-    /// Publishes the blobs of dead letters that have no source queue. Returns the outcomes, each with
+    /// Publishes the blobs of dead letters that have no source queue, even to a full queue. Returns the outcomes, each with
     /// its position. There are none if the default dead-letter queue is missing.
     pub(crate) fn publish_to_default_queue(
         &self,
@@ -74,30 +74,43 @@ impl Engine {
         outcomes
     }
 
-    /// Sends a pending dead letter to the default dead-letter queue. If it can never fit there, it
-    /// is dropped for the reason `if_dropped`.
-    pub(super) fn send_to_default_queue(
+    /// Sends a pending dead letter to the default dead-letter queue, or holds it while that is full. One
+    /// that gives way never waits for room. If it cannot fit at all, it is dropped for the reason
+    /// `if_dropped`.
+    pub(in crate::engine) fn send_to_default_queue(
         &self,
         source: &Arc<Queue>,
         job: &DeadLetterJob,
-        strategy: DeathStrategy,
-        if_dropped: RemovalReason,
+        mut attempt: DeadLetterAttempt,
+        (strategy, if_dropped): (DeathStrategy, RemovalReason),
     ) {
-        let mut attempt = attempt_of(job);
         attempt.fallback = Some(strategy);
+        let gives_way = attempt.way == DeadLetterWay::KeepWhileRoom;
+        let Some(mut letter) = DeadLetter::with_any_headers(source, job) else {
+            return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
+        };
         let Some(target) = self.default_queue_of(&source.vhost) else {
             return source.wait_for_default_queue(&self.context, job.entry, Timestamp(0));
         };
-        if self.is_reading_sources(&target) {
-            let not_before = clock::now() + RETRY_DELAY;
-            return source.wait_for_default_queue(&self.context, job.entry, not_before);
+        if gives_way && let Some(marked) = mark_giving_way(Properties::trusted(&letter.properties))
+        {
+            letter.properties = marked;
         }
-        let Some(letter) = DeadLetter::with_any_headers(source, job) else {
-            return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
-        };
         let message = letter.message();
-        if self.exceeds_default_queue(&target, &message) {
-            return self.finish_dead_letter(source, attempt, job.removal(), if_dropped);
+        let bytes = u64::from(target.logical_bytes(message.lengths()));
+        match self.room_in(&target) {
+            Some(room) if gives_way && bytes > room.space.giving_way_bytes_max => {
+                return self.finish_dead_letter(source, attempt, job.removal(), if_dropped);
+            }
+            Some(room) if !gives_way => {
+                let free_bytes = room.space.bytes_max.saturating_sub(room.bytes);
+                if !(self.context.dead_letter_room).reserve(target.id, bytes, free_bytes) {
+                    let why = DeadLetterFailure::DefaultQueueFull;
+                    return self.hold_dead_letter(source, attempt, why);
+                }
+                attempt.reservation = Some((target.id, bytes));
+            }
+            _ => {}
         }
         let route = Arc::new(Route::of(std::iter::once(target)));
         route.admit_internal(self, &message);
@@ -116,28 +129,5 @@ impl Engine {
             .id;
         drop(metadata);
         self.context.queue(id)
-    }
-
-    /// Returns whether a queue knows so few of its sources that it might take a new message for the
-    /// largest one. A scan is then due.
-    pub(in crate::engine) fn is_reading_sources(&self, target: &Queue) -> bool {
-        let limits = self.metadata.read().defaults().default_dead_letter_queues;
-        target.is_default_dead_letter_queue
-            && self.context.leads(target.driver)
-            && target
-                .unread_source_bytes()
-                .min(target.counts().ready_bytes)
-                > limits.queue_bytes_max() / 2
-    }
-
-    /// Returns whether a message would displace all others and then be dropped itself.
-    pub(in crate::engine) fn exceeds_default_queue(
-        &self,
-        target: &Queue,
-        message: &NewMessage<'_>,
-    ) -> bool {
-        let limits = self.metadata.read().defaults().default_dead_letter_queues;
-        let bytes = u64::from(target.logical_bytes(message.lengths()));
-        target.is_default_dead_letter_queue && bytes > limits.queue_bytes_max()
     }
 }

@@ -1,14 +1,15 @@
-//! Keeps the default dead-letter queues within their total size, and measures what clients have
-//! published to them for the disk limits. Each queue keeps its own size (`queue::removal::source_limit`).
+//! Lets dead letters give way to those of other vhosts and to the disk alarm, and measures what clients
+//! have published to the default dead-letter queues for the disk limits. Each queue makes room for its
+//! own arrivals (`queue::removal::source_limit`).
 //!
 //! All of that needs the source of each message, which only the message records. A *scan* reads the
 //! sources that a queue does not know, as after a restart, on a blocking thread and without the
-//! queue's lock. Every replica does so once it is half full, so that a new leader knows them.
+//! queue's lock. Every replica does so before any has to give way, so that a new leader knows them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use broker_core::dead_letter::{Source, SourceIndex};
+use broker_core::dead_letter::{DefaultQueueSpace, Source, SourceIndex};
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, QueueCounts};
 use parking_lot::Mutex;
@@ -56,44 +57,46 @@ impl DefaultQueueScans {
 }
 
 impl Engine {
-    /// Starts the scans that are due, unless earlier ones still run. `size_of` returns the bytes in a
-    /// queue, wherever it is led.
-    pub(crate) fn enforce_default_queue_limits(self: &Arc<Self>, size_of: impl Fn(&Queue) -> u64) {
+    /// Starts the scans that are due, unless earlier ones still run. Each queue comes with its space,
+    /// and with the bytes that are needed elsewhere.
+    pub(super) fn enforce_default_queue_limits(
+        self: &Arc<Self>,
+        mut queues: Vec<(Arc<Queue>, DefaultQueueSpace, u64)>,
+    ) {
         let mut task = self.default_queue_scans.task.lock();
         if task.as_ref().is_some_and(|task| !task.is_finished()) {
             return;
         }
-        let metadata = self.metadata.read();
-        let limits = metadata.defaults().default_dead_letter_queues;
-        let ids = Vec::from_iter(metadata.default_dead_letter_queues());
-        drop(metadata);
-        let mut queues = Vec::from_iter(ids.into_iter().filter_map(|id| self.context.queue(id)));
-        let share = limits.share_of_total(queues.iter().map(|queue| size_of(queue)).collect());
-        let bytes_max = limits.queue_bytes_max().min(share.unwrap_or(u64::MAX));
-        queues.retain(|queue| status_of(queue).1.messages() > 0);
+        queues.retain(|(queue, ..)| status_of(queue).1.messages() > 0);
         let is_led = |id: &QueueId| {
             // The queues are in the order of their ids.
-            let found = queues.binary_search_by_key(id, |queue| queue.id);
-            found.is_ok_and(|at| self.context.leads(queues[at].driver))
+            let found = queues.binary_search_by_key(id, |(queue, ..)| queue.id);
+            found.is_ok_and(|at| self.context.leads(queues[at].0.driver))
         };
         self.default_queue_scans
             .latest
             .lock()
             .retain(|id, _| is_led(id));
-        queues.retain(|queue| waiting_bytes(queue) > bytes_max / 2 || self.needs_measuring(queue));
+        queues.retain(|(queue, space, _)| {
+            waiting_bytes(queue) > space.giving_way_bytes_max / 2 || self.needs_measuring(queue)
+        });
         if queues.is_empty() {
             return;
         }
         let engine = Arc::clone(self);
         *task = Some(tokio::task::spawn_blocking(move || {
-            for queue in queues {
+            for (queue, space, mut demand_bytes) in queues {
                 if queue.unread_source_bytes() > 0 || engine.needs_measuring(&queue) {
                     engine.scan_default_queue(&queue);
                 }
-                let mut has_excess = waiting_bytes(&queue) > bytes_max;
+                let has_arrivals =
+                    queue.with_sources(|limit, _| limit.has_arrivals()) == Some(true);
+                let mut has_excess = (has_arrivals || demand_bytes > 0)
+                    && waiting_bytes(&queue) > space.giving_way_bytes_max;
                 while has_excess {
+                    let bytes = std::mem::take(&mut demand_bytes);
                     has_excess = engine.with_queue(&queue, |deferred| {
-                        queue.drop_above(&engine.context, bytes_max, deferred)
+                        queue.give_way(&engine.context, bytes, deferred)
                     });
                 }
             }

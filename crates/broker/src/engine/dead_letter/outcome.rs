@@ -1,13 +1,14 @@
 //! Sends a dead letter to its targets, and decides what their outcomes mean for its source queue.
 //!
-//! | Retention | No target has it | Some have it | All have it |
+//! | Way | No target has it | Some have it | All have it |
 //! |---|---|---|---|
-//! | `None` | dropped and counted | done | done |
-//! | `UntilStored` | the default dead-letter queue | done | done |
-//! | `UntilConfirmed` | retried | retried for the others | done |
+//! | `PublishOnce` | dropped and counted | done | done |
+//! | `KeepWhileRoom`, `Keep` | the default dead-letter queue | done | done |
+//! | `KeepUntilConfirmed` | retried | retried for the others | done |
 
 use std::sync::Arc;
 
+use broker_core::dead_letter::DeadLetterWay;
 use broker_core::queue::RemovalReason;
 
 use super::default_queue::RETRY_DELAY;
@@ -16,9 +17,7 @@ use crate::engine::Engine;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
 use crate::format::batch::{EntryMeta, NewMessage};
-use crate::log::completion::{
-    Completion, DeadLetterAttempt, DeadLetterReceipt, DeadLetterRetention,
-};
+use crate::log::completion::{Completion, DeadLetterAttempt, DeadLetterReceipt};
 use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
 use crate::stats::deaths::DeathStrategy;
@@ -45,7 +44,7 @@ impl Engine {
             .flat_map(|part| part.queues())
             .take(DESTINATIONS_MAX);
         removal.destinations = targets.map(|queue| queue.name.to_string()).collect();
-        if attempt.retention != DeadLetterRetention::UntilConfirmed {
+        if attempt.way != DeadLetterWay::KeepUntilConfirmed {
             self.context.dead_letters_in_flight.submit();
         }
         let outcomes: u32 = parts.iter().map(|part| part.outcome_count()).sum();
@@ -66,10 +65,13 @@ impl Engine {
 
     /// Handles the last outcome of an attempt.
     pub(in crate::engine) fn complete_dead_letter(&self, receipt: &DeadLetterReceipt) {
+        if let Some((queue, bytes)) = receipt.attempt.reservation {
+            self.context.dead_letter_room.release(queue, bytes);
+        }
         if let Some(source) = self.context.queue(receipt.queue) {
             self.apply_outcomes(&source, receipt);
         }
-        if receipt.attempt.retention != DeadLetterRetention::UntilConfirmed {
+        if receipt.attempt.way != DeadLetterWay::KeepUntilConfirmed {
             self.context.dead_letters_in_flight.complete();
         }
     }
@@ -84,7 +86,7 @@ impl Engine {
             return self.finish_dead_letter(source, attempt, removal, outcome);
         };
         let mut progress = receipt.progress.clone();
-        match attempt.retention {
+        match attempt.way {
             _ if attempt.fallback.is_some() => {
                 source.wait_for_default_queue(
                     &self.context,
@@ -93,7 +95,7 @@ impl Engine {
                 );
                 source.report_held(&self.context, Some(DeadLetterFailure::Refused));
             }
-            DeadLetterRetention::UntilConfirmed => {
+            DeadLetterWay::KeepUntilConfirmed => {
                 // Record the progress first, because the retry may start at once.
                 source.record_progress(&self.context, attempt.entry, progress, &accepted);
                 self.hold_dead_letter(source, attempt, DeadLetterFailure::Refused);
@@ -104,14 +106,14 @@ impl Engine {
                 removal.destinations = names.take(DESTINATIONS_MAX).collect();
                 self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLettered);
             }
-            DeadLetterRetention::UntilStored => {
+            DeadLetterWay::KeepWhileRoom | DeadLetterWay::Keep => {
                 progress.is_refused = true;
                 source.record_progress(&self.context, attempt.entry, progress, &[]);
                 self.with_queue(source, |deferred| {
                     source.resend_dead_letters(&self.context, &[attempt.entry], deferred)
                 });
             }
-            DeadLetterRetention::None => {
+            DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
                 self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLetterRefused);
             }
         }
@@ -127,16 +129,16 @@ impl Engine {
     ) {
         source.add_dead_letter_to_history(&self.context, removal, (attempt.reason, outcome));
         let strategy = attempt.fallback.unwrap_or(DeathStrategy::AtMostOnce);
-        let death = match attempt.retention {
-            DeadLetterRetention::None => {
+        let death = match attempt.way {
+            DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
                 return source.count_dead_letter(
                     &self.context,
                     (attempt.reason, strategy),
                     outcome,
                 );
             }
-            DeadLetterRetention::UntilStored => Some((attempt.reason, strategy)),
-            DeadLetterRetention::UntilConfirmed => None,
+            DeadLetterWay::KeepWhileRoom | DeadLetterWay::Keep => Some((attempt.reason, strategy)),
+            DeadLetterWay::KeepUntilConfirmed => None,
         };
         self.with_queue(source, |deferred| {
             source.remove_dead_letter(&self.context, attempt.entry, death, outcome, deferred)
@@ -151,7 +153,7 @@ impl Engine {
         why: DeadLetterFailure,
     ) {
         self.with_queue(source, |deferred| {
-            source.hold_dead_letter(&self.context, attempt.entry, why, deferred)
+            source.hold_dead_letter(&self.context, attempt, why, deferred)
         });
     }
 }

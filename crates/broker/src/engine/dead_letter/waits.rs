@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use broker_core::metadata::{Binding, Destination};
 use broker_core::{Timestamp, VhostName};
 
 use super::default_queue::RETRY_DELAY;
 use crate::engine::Engine;
 use crate::queue::Queue;
-use crate::queue::dead_letter::waits::DeadLetterWait::{self, DefaultQueue, Lease, Target};
+use crate::queue::dead_letter::waits::DeadLetterWait::{
+    self, DefaultQueue, DiskSpace, Lease, Room, Target,
+};
 
 /// When held dead letters are retried, in seconds after the last reconnect or lost leader. The later
 /// retries allow for a node that is slow to start.
@@ -42,6 +45,15 @@ impl Engine {
             self.end_wait(Target, |_, _| true);
         }
         self.end_wait(Lease, |_, _| self.has_lease());
+        // Each retry reads all that wait, so it must not follow every message that leaves.
+        let is_due = |since: Timestamp| now.0.abs_diff(since.0) >= RETRY_DELAY.0;
+        self.end_wait(DiskSpace, |_, since| {
+            is_due(since) && !self.has_disk_alarm()
+        });
+        self.end_wait(Room, |source, since| {
+            let room = self.context.dead_letter_room.measured(&source.vhost);
+            is_due(since) && room.is_none_or(|room| room.bytes <= room.space.ample_bytes())
+        });
         let mut missing = BTreeSet::new();
         self.end_wait(DefaultQueue, |source, not_before| {
             if self.context.is_remote(source) {
@@ -58,10 +70,30 @@ impl Engine {
         missing
     }
 
-    /// Retries the held dead letters of a vhost, because a declaration or a binding may have given
-    /// them a route.
+    /// Retries the held dead letters of a vhost, because a new exchange may have given them a
+    /// route.
     pub(in crate::engine) fn retry_dead_letters(&self, vhost: &VhostName) {
         self.end_wait(Target, |source, _| source.vhost == *vhost);
+    }
+
+    /// Retries those that a new queue or binding may have given a route.
+    pub(in crate::engine) fn try_held_routes(&self, vhost: &VhostName, binding: Option<&Binding>) {
+        // Such a binding can tell apart dead letters with the same routing keys.
+        let reads_headers = |binding: &Binding| {
+            !binding.arguments.is_empty() || !matches!(binding.destination, Destination::Queue(_))
+        };
+        if binding.is_some_and(reads_headers) {
+            return self.retry_dead_letters(vhost);
+        }
+        for (id, _) in self.context.waiting_sources.of(Target) {
+            match self.context.queue(id) {
+                None => self.context.waiting_sources.remove(Target, id),
+                Some(source) if source.vhost == *vhost => self.with_queue(&source, |deferred| {
+                    source.try_held_routes(&self.context, deferred)
+                }),
+                Some(_) => {}
+            }
+        }
     }
 
     /// Ends a wait in the queues that `is_due` selects. It gets the earliest time of their retry.

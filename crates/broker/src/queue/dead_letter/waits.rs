@@ -5,11 +5,12 @@ use std::mem;
 use std::sync::Arc;
 
 use broker_core::Timestamp;
+use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::EntryId;
+use broker_core::queue::{EntryId, EntryState};
 use parking_lot::Mutex;
 
-use self::DeadLetterWait::{DefaultQueue, Lease, Target};
+use self::DeadLetterWait::{DefaultQueue, DiskSpace, Lease, Room, Target};
 use crate::base::clock;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueState};
@@ -20,6 +21,8 @@ pub(crate) enum DeadLetterWait {
     Lease,
     DefaultQueue,
     Target,
+    Room,
+    DiskSpace,
 }
 
 /// The queues whose dead letters wait, by reason, each with the earliest time of its retry.
@@ -81,6 +84,45 @@ impl Queue {
         context.waiting_sources.add(DefaultQueue, self.id, at);
     }
 
+    /// Publishes one held dead letter of each route again.
+    pub(crate) fn try_held_routes(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        deferred: &mut Deferred,
+    ) {
+        let samples = self.with_state(|state| {
+            let machine = &state.machine;
+            let routes = &mut state.dead_letters.as_deref_mut()?.held_routes;
+            Some(routes.samples(|id| machine.entry(id).is_some()))
+        });
+        let samples = samples.flatten().unwrap_or_default();
+        self.with_machine(context, deferred, |machine, _, effects| {
+            // The routes are forgotten when this node stops leading.
+            if samples.is_empty() {
+                machine.retry_dead_letters(effects);
+            } else {
+                machine.retry_dead_letters_among(&samples, effects);
+            }
+        });
+    }
+
+    /// Returns the pending dead letters, oldest first. It passes over all messages if there are any.
+    pub(crate) fn pending_dead_letters(&self) -> Vec<(EntryId, DeathReason)> {
+        let count = self.with_state_unloaded(|state| state.machine.counts().dead_lettering);
+        let Some(count) = count.filter(|count| *count > 0) else {
+            return Vec::new();
+        };
+        let pending = self.with_state(|state| {
+            let entries = state.machine.live_from(EntryId(0));
+            let pending = entries.filter_map(|entry| match entry.state {
+                EntryState::DeadLettering { reason } => Some((entry.id, reason)),
+                _ => None,
+            });
+            Vec::from_iter(pending.take(count as usize))
+        });
+        pending.unwrap_or_default()
+    }
+
     /// Publishes the dead letters that wait for this reason again.
     pub(crate) fn end_dead_letter_wait(
         self: &Arc<Self>,
@@ -88,8 +130,11 @@ impl Queue {
         wait: DeadLetterWait,
         deferred: &mut Deferred,
     ) {
-        if wait == Target {
-            // The queue stays listed until `report_held` releases it.
+        if matches!(wait, Target | Room | DiskSpace) {
+            // For `Target`, the queue stays listed until `report_held` releases it.
+            if wait != Target {
+                context.waiting_sources.remove(wait, self.id);
+            }
             return self.with_machine(context, deferred, |machine, _, effects| {
                 machine.retry_dead_letters(effects);
             });
@@ -112,7 +157,7 @@ impl Queue {
     }
 }
 
-/// How far a queue is with publishing each of its dead letters once.
+/// How far a queue is with trying each of its dead letters once.
 pub(in crate::queue) struct DeadLetterProgress {
     pub(in crate::queue) published: u64,
     /// The value of `published` once the present ones are published.
@@ -130,8 +175,13 @@ impl QueueState {
         let ahead = self.read_ahead.as_deref();
         let is_reading = ahead.is_some_and(|ahead| ahead.dead_letters.is_some())
             && self.machine.next_unread_dead_letter().is_some();
+        // The deletion would save a second copy of those that are about to arrive.
+        let unsent = letters.map_or(0, |letters| letters.awaiting_default_queue.len() as u64);
+        let in_flight = self.machine.dead_letters_in_flight();
+        let without_outcome = in_flight.saturating_sub(awaiting_lease + unsent);
+        let published = letters.map_or(0, |letters| letters.published);
         DeadLetterProgress {
-            published: letters.map_or(0, |letters| letters.published),
+            published: published.saturating_sub(without_outcome),
             end: added + awaiting_lease + self.machine.unsent_dead_letters(),
             is_waiting: is_reading || awaiting_lease > 0,
         }
@@ -150,6 +200,7 @@ impl QueueState {
     pub(in crate::queue) fn forget_dead_letters_in_flight(&mut self) {
         if let Some(letters) = &mut self.dead_letters {
             letters.progress = Default::default();
+            letters.held_routes = Default::default();
             letters.awaiting_lease = Vec::new();
             letters.awaiting_default_queue = Vec::new();
         }

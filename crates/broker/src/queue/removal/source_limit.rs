@@ -33,11 +33,12 @@ impl Queue {
             .unwrap_or(0)
     }
 
-    /// Drops a slice of the messages beyond `bytes_max`, on the leader. Returns whether more remain.
-    pub(crate) fn drop_above(
+    /// Lets a slice of the dead letters give way on the leader, for earlier arrivals and for
+    /// `demand_bytes` that are needed elsewhere. Returns whether more remain.
+    pub(crate) fn give_way(
         self: &Arc<Self>,
         context: &QueueContext,
-        bytes_max: u64,
+        demand_bytes: u64,
         deferred: &mut Deferred,
     ) -> bool {
         let Some(mut state) = self.lock() else {
@@ -47,7 +48,7 @@ impl Queue {
             return false;
         }
         self.suspend_if_fenced(context, &mut state);
-        let has_more = self.enforce_source_limit(context, &mut state, bytes_max, deferred);
+        let has_more = self.enforce_source_limit(context, &mut state, demand_bytes, deferred);
         self.run(context, clock::now(), &mut state, deferred);
         has_more
     }
@@ -58,16 +59,18 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         state: &mut QueueState,
-        share_bytes: u64,
+        arrived_bytes: u64,
         deferred: &mut Deferred,
     ) -> bool {
         let (machine, effects) = (&mut state.machine, state.scratch.effects());
-        let has_more = limit_in(&mut state.removals).enforce(
-            machine,
-            share_bytes,
-            state.arrived.bytes,
-            effects,
-        );
+        let limit = limit_in(&mut state.removals);
+        limit.add_arrivals(arrived_bytes);
+        let Some(measured) = context.dead_letter_room.measured(&self.vhost) else {
+            // The queue is new. Its sources must be noted while its messages are in memory.
+            limit.update(machine);
+            return false;
+        };
+        let has_more = limit.enforce(machine, measured.space, effects);
         let unreadable = self.execute_effects(context, clock::now(), state, deferred);
         self.delay_unreadable(context, state, clock::now(), &unreadable);
         self.log_removals(context, state);

@@ -151,14 +151,19 @@ pub(crate) fn on_remote_batch_completed(engine: &Engine, payload: &[u8]) {
     }
 }
 
-/// Passes new statistics of a queue without a local replica to its admission control.
+/// Notes the pending dead letters in a queue's new statistics, and passes those statistics to its
+/// admission control if it has no local replica.
 pub(super) fn on_queue_stats(host: &impl Host, stats: &RemoteStats, queue: QueueId) {
     let engine = host.engine();
     if let Some(queue) = engine.context.queue(queue)
-        && !queue.admission.is_unrestricted()
-        && !host.has_replica(engine.node_id(), queue.driver)
         && let Some((counts, ..)) = stats.reported_by(host.queue_leader(&queue), &queue)
     {
+        if counts.dead_lettering > 0 {
+            engine.context.dead_letter_room.add_backlog(queue.id);
+        }
+        if queue.admission.is_unrestricted() || host.has_replica(engine.node_id(), queue.driver) {
+            return;
+        }
         queue
             .admission
             .remote_counts_changed(&engine.context, &queue, clock::now(), &counts);

@@ -1,6 +1,7 @@
 //! Turns findings into problems: what is wrong, why, and the next step.
 
 use broker::admin::{DeadLetterFailure, Usage};
+use broker_core::dead_letter::DeadLetterBlock;
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::QueueRecord;
 use management_api::risk_checks::{queue_command, vhost_command};
@@ -22,6 +23,10 @@ pub(crate) const REDRIVE_STEP: &str = "fix the cause that their x-death header n
 const REDRIVE_PREVIEW: &str = "sluicectl redrive --dry-run";
 /// The next step for dead letters that their target does not accept.
 pub(super) const REFUSED_STEP: &str = "consume from the target queue, or raise its length limit";
+/// The next step for dead letters that wait for room in the default dead-letter queue.
+const FULL_DEFAULT_QUEUE_STEP: &str = "redrive or purge the messages in sluicemq.dead-letters, or \
+     raise quorum.default_dead_letter_queue_max_total_size and any \
+     quorum.default_dead_letter_queue_max_size";
 /// The next step for messages that cannot be read from disk.
 pub(super) const UNREADABLE_STEP: &str =
     "stop the node and run `sluicemq check-data` to find the damage";
@@ -542,14 +547,10 @@ pub(crate) fn redrive_command(record: &QueueRecord) -> String {
 fn waiting_cause(record: &QueueRecord) -> String {
     let cause = "they exceeded a delivery limit, their dead letters reached no other queue, or they \
                  were published without confirms and could not enter their queue";
-    let settings = &record.settings;
-    match settings.message_ttl_ms.zip(settings.max_length_bytes) {
-        Some((age_ms, size)) => format!(
-            "{cause}; the oldest are dropped after {} or beyond {}",
-            duration_ms(age_ms),
-            bytes(size)
-        ),
-        None => cause.to_owned(),
+    let cause = format!("{cause}; those that no route took give way when space is short");
+    match record.settings.message_ttl_ms {
+        Some(age_ms) => format!("{cause}, and all are dropped after {}", duration_ms(age_ms)),
+        None => cause,
     }
 }
 
@@ -557,9 +558,24 @@ fn block_cause(cause: &BlockCause) -> String {
     match cause {
         BlockCause::Capacity(limits) => capacity_cause(limits),
         BlockCause::Memory => "it has reached its memory limit or its share of memory".to_owned(),
+        BlockCause::DeadLetters(block) => dead_letter_block(*block).0.to_owned(),
         BlockCause::Disk(DiskLimit::Vhost) => "its vhost has reached max-disk".to_owned(),
         BlockCause::Disk(limit) => format!("a node that stores it has reached {limit}"),
         BlockCause::Other(logged) => format!("flow control gives the cause '{logged}'"),
+    }
+}
+
+/// Returns why dead letters block the publishers of a queue, and the next step.
+pub(crate) fn dead_letter_block(block: DeadLetterBlock) -> (&'static str, &'static str) {
+    match block {
+        DeadLetterBlock::Targets => (
+            "too many of its dead letters wait for their targets",
+            "make its dead-letter exchange route to queues that have room, or purge the queue",
+        ),
+        DeadLetterBlock::DefaultQueue => (
+            "the default dead-letter queue has no room for its messages",
+            FULL_DEFAULT_QUEUE_STEP,
+        ),
     }
 }
 
@@ -592,6 +608,7 @@ fn unblocking_step(is_paused: bool, cause: &BlockCause, consumers: u64) -> Strin
     let limit = match cause {
         BlockCause::Capacity(_) => "the capacity",
         BlockCause::Memory => "memory-limit or max-memory",
+        BlockCause::DeadLetters(block) => return dead_letter_block(*block).1.to_owned(),
         BlockCause::Disk(limit) => return disk_limit_step(*limit),
         BlockCause::Other(_) => "the limit",
     };
@@ -616,5 +633,9 @@ pub(crate) fn dead_letter_step(record: &QueueRecord, why: DeadLetterFailure) -> 
         },
         DeadLetterFailure::Refused => REFUSED_STEP.to_owned(),
         DeadLetterFailure::Unreadable => UNREADABLE_STEP.to_owned(),
+        DeadLetterFailure::DefaultQueueFull => FULL_DEFAULT_QUEUE_STEP.to_owned(),
+        DeadLetterFailure::DiskAlarm => {
+            "free disk space, for example by consuming from their target queues".to_owned()
+        }
     }
 }

@@ -179,8 +179,8 @@ fn remedy(drops: &Drops, reason: RemovalReason) -> String {
              default dead-letter queue on"
         }
         RemovalReason::MaxLength => {
-            "redrive or purge its messages, or raise quorum.default_dead_letter_queue_max_size or \
-             quorum.default_dead_letter_queue_max_total_size"
+            "route the dead letters of the queues that its messages name, or remove their dead-letter \
+             exchange; or free disk space and raise quorum.default_dead_letter_queue_max_total_size"
         }
         RemovalReason::Expired => {
             "redrive its messages sooner, or raise quorum.default_dead_letter_queue_max_age"

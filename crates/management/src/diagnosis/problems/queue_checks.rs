@@ -194,6 +194,9 @@ fn block_cause(
     if let Some(limit) = flow.disk_limit {
         return Some(BlockCause::Disk(limit));
     }
+    if let Some(block) = flow.dead_letter_block {
+        return Some(BlockCause::DeadLetters(block));
+    }
     if flow.over_memory_share {
         return Some(BlockCause::Memory);
     }

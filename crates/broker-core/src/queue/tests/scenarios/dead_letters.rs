@@ -84,12 +84,12 @@ fn pending_dead_letters_count_towards_a_refusing_quorum_queues_limit_and_are_pur
 }
 
 #[test]
-fn dropped_heads_are_kept_for_their_targets_only_up_to_the_limit() {
+fn dropped_heads_are_kept_for_their_targets_beyond_the_limit() {
     check(
         "
         queue quorum dlx=x at-least-once max-length=1
         publish a b => a=maxlen a~~maxlen
-        publish c => b~maxlen
+        publish c => b=maxlen b~~maxlen
         dead-lettered a => a!deadlettered
         publish d => c=maxlen c~~maxlen
         ",

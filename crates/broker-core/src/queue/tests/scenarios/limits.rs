@@ -120,7 +120,7 @@ fn classic_reject_publish_is_exact() {
 }
 
 #[test]
-fn reject_publish_dlx_dead_letters_the_new_message_in_classic_queues() {
+fn reject_publish_dlx_dead_letters_the_new_message() {
     check(
         "
         queue classic max-length=1 overflow=reject-publish-dlx dlx=x
@@ -133,7 +133,7 @@ fn reject_publish_dlx_dead_letters_the_new_message_in_classic_queues() {
         queue classic max-length=1 overflow=reject-publish-dlx
         publish a b => b/overflow
         queue quorum max-length=1 overflow=reject-publish-dlx dlx=x
-        publish c d => c~maxlen
+        publish c d => d~maxlen d/overflow
         ",
     );
 }

@@ -1,13 +1,13 @@
 //! Saves the live messages that a rollback gives up.
 //!
-//! All of them go to a file for each queue, which only an operator deletes. As many as fit go to the default
-//! dead-letter queue too.
+//! All of them go to a file for each queue, which only an operator deletes. Those that the majority
+//! certainly lacks go to the default dead-letter queue too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use broker_core::dead_letter::ROLLED_BACK;
+use broker_core::dead_letter::{DeadLetterCause, DeadLetterRules, ROLLED_BACK};
 use broker_core::metadata::{Metadata, QueueRecord};
 use broker_core::queue::EntryId;
 use broker_core::settings::QueueKind;
@@ -31,7 +31,7 @@ use crate::queue::observer::QueueEvent;
 use crate::replication::comparison::set_aside::{new_file_name, write_message};
 use crate::stats::incidents::{Incident, IncidentKind};
 
-/// The dead letters of a rollback are held in memory.
+/// The dead letters of a rollback are held in memory, and written whenever they reach this size.
 const DEAD_LETTER_BYTES_MAX: u64 = 32 << 20;
 
 /// The messages of a queue in the log entries after an index.
@@ -48,10 +48,8 @@ pub(super) fn save(
     lost: &[LostMessages],
 ) -> Result<Vec<Incident>, OpenError> {
     let (dir, defaults) = (options.open_data_dir(), metadata.defaults());
-    // They must not displace all other dead letters, nor each other.
-    let mut room_bytes = (defaults.default_dead_letter_queues.queue_bytes_max() / 2)
-        .min(DEAD_LETTER_BYTES_MAX)
-        * u64::from(defaults.quorum.default_dead_letter_queue);
+    let rules = DeadLetterRules::without_settings(defaults.quorum.default_dead_letter_queue, false);
+    let is_kept = rules.way(DeadLetterCause::Diverged).is_kept();
     let (mut logged, mut incidents) = (Logged::read(remains, lost), Vec::new());
     for LostMessages { queue, after } in lost {
         let logged = logged.remove(&queue.id.0).unwrap_or_default();
@@ -64,16 +62,22 @@ pub(super) fn save(
         if source.logged.published.is_empty() && !source.may_have_stored() {
             continue;
         }
-        let (file, mut messages, mut dead_letters) = (new_file_name(&dir, queue.id), 0, Vec::new());
+        let (file, mut messages, mut dead_letters) =
+            (new_file_name(&dir, queue.id), 0, Vec::<Vec<u8>>::new());
+        let (mut kept, mut held_bytes) = (0, 0);
         let written = dir.write_with(&file, |mut out| {
             source.for_each(&mut |id, blob, is_certain| {
                 messages += 1;
-                let bytes = blob.as_new_message().blob_len() as u64;
-                if let Some(left) = room_bytes.checked_sub(bytes).filter(|_| is_certain) {
+                if is_kept && is_certain {
                     let mut encoded = Vec::new();
                     encode_dead_letter(&queue.name, blob, ROLLED_BACK, &mut encoded);
+                    kept += 1;
+                    held_bytes += encoded.len() as u64;
                     dead_letters.push(encoded);
-                    room_bytes = left;
+                    if held_bytes >= DEAD_LETTER_BYTES_MAX {
+                        write_dead_letters(&dir, queue, &std::mem::take(&mut dead_letters))?;
+                        held_bytes = 0;
+                    }
                     if let Some(observer) = &options.observer {
                         observer.observe(queue.id, QueueEvent::RolledBack(blob.body));
                     }
@@ -89,7 +93,7 @@ pub(super) fn save(
         if messages > 0 {
             let kind = IncidentKind::RolledBack {
                 messages,
-                dead_letters: dead_letters.len() as u64,
+                dead_letters: kept,
                 file,
             };
             incidents.push(Incident::new(&queue.vhost, &queue.name, kind));

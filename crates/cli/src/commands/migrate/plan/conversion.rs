@@ -61,7 +61,9 @@ fn obstacle(queue: &Queue, policies: [(&Value, &Value); 2]) -> Option<String> {
     }
     let overflows = [&queue.arguments["x-overflow"], &policies[0].0["overflow"]];
     if overflows.iter().any(|mode| **mode == "reject-publish-dlx") {
-        return Some("quorum queues lack the overflow mode reject-publish-dlx".to_owned());
+        return Some(
+            "quorum queues before 0.6.0 lack the overflow mode reject-publish-dlx".to_owned(),
+        );
     }
     for (classic, quorum) in policies {
         for (key, value) in classic.as_object().into_iter().flatten() {

@@ -1,0 +1,193 @@
+//! The one table that decides the way of every dead letter.
+//!
+//! An accepted message leaves the broker only by an ack or by a removal that was asked for. What has no
+//! place waits, and blocks the publishers that cause it. The one exception is a dead letter that the
+//! application's own routes do not take, which AMQP drops: it is kept only while there is room.
+
+use super::DeathReason;
+use crate::settings::{DeadLetterStrategy, QueueSettings};
+
+/// What becomes of a message that cannot stay where it is. A later way keeps more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DeadLetterWay {
+    /// It is removed.
+    Drop,
+    /// It leaves its queue and is published once. It is dropped if no target takes it.
+    PublishOnce,
+    /// If no target takes it, it goes to the default dead-letter queue, where it gives way to others.
+    KeepWhileRoom,
+    /// If no target takes it, it goes to the default dead-letter queue, and waits while that is full.
+    Keep,
+    /// It stays in its queue until every target has it.
+    KeepUntilConfirmed,
+}
+
+impl DeadLetterWay {
+    /// Returns whether the message stays in its source until another queue has stored it.
+    pub fn is_kept(self) -> bool {
+        self >= Self::KeepWhileRoom
+    }
+}
+
+/// Why a message cannot stay where it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadLetterCause {
+    /// It has died in its queue.
+    Died(DeathReason),
+    /// A length limit has removed it, and its queue has too many pending dead letters already.
+    Flood,
+    /// It is a pending dead letter, which the queue may have kept under other settings.
+    Pending(DeathReason),
+    /// It is a pending dead letter of a queue that is deleted.
+    SourceDeleted(DeathReason),
+    /// It is due in a delayed exchange, which routes it to no queue.
+    DueWithoutRoute,
+    /// It was published without a confirm, or through a cut-off node, and cannot enter its queue.
+    GivenUp,
+    /// Only a member with a diverged history has it.
+    Diverged,
+}
+
+/// The settings of a queue that decide the way of its dead letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeadLetterRules {
+    has_exchange: bool,
+    is_at_least_once: bool,
+    uses_default_queue: bool,
+    is_ephemeral: bool,
+}
+
+impl DeadLetterRules {
+    /// Returns the rules of a queue with these settings.
+    pub fn of(settings: &QueueSettings) -> Self {
+        let has_exchange = settings.dead_letter_exchange.is_some();
+        Self {
+            has_exchange,
+            is_at_least_once: has_exchange
+                && settings.dead_letter_strategy == DeadLetterStrategy::AtLeastOnce,
+            uses_default_queue: settings.default_dead_letter_queue,
+            is_ephemeral: settings.is_ephemeral,
+        }
+    }
+
+    /// Returns the rules for a stream, a delayed exchange or a deleted queue, which follow the
+    /// broker's setting for the default dead-letter queue.
+    pub fn without_settings(uses_default_queue: bool, is_ephemeral: bool) -> Self {
+        Self {
+            has_exchange: false,
+            is_at_least_once: false,
+            uses_default_queue,
+            is_ephemeral,
+        }
+    }
+
+    /// Returns whether the queue has a dead-letter exchange.
+    pub fn has_exchange(self) -> bool {
+        self.has_exchange
+    }
+
+    /// Returns the way of a message.
+    pub fn way(self, cause: DeadLetterCause) -> DeadLetterWay {
+        use DeadLetterCause::{
+            Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted,
+        };
+        use DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
+        use DeathReason::DeliveryLimit;
+
+        let keeps_unrouted = self.uses_default_queue && !self.is_ephemeral;
+        match cause {
+            Died(_) | Flood | Pending(_) if self.is_at_least_once => KeepUntilConfirmed,
+
+            Died(DeliveryLimit) | GivenUp | Diverged if self.uses_default_queue => Keep,
+            Died(_) if self.has_exchange && keeps_unrouted => KeepWhileRoom,
+            Died(_) | Flood if self.has_exchange => PublishOnce,
+
+            Pending(DeliveryLimit) => Keep,
+            Pending(_) => KeepWhileRoom,
+
+            SourceDeleted(_) if self.uses_default_queue && self.is_at_least_once => Keep,
+            SourceDeleted(DeliveryLimit) if self.uses_default_queue => Keep,
+            SourceDeleted(_) | DueWithoutRoute if keeps_unrouted => KeepWhileRoom,
+
+            Died(_) | Flood | SourceDeleted(_) | DueWithoutRoute | GivenUp | Diverged => Drop,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DeadLetterCause::{
+        Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted,
+    };
+    use super::DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
+    use super::DeathReason::{DeliveryLimit, Expired, MaxLength, Rejected};
+    use super::*;
+    use crate::ExchangeName;
+    use crate::settings::{QueueKind, QuorumDefaults};
+
+    const EXCHANGE: u8 = 1;
+    const AT_LEAST_ONCE: u8 = 2;
+    const DEFAULT_QUEUE: u8 = 4;
+    const DURABLE: u8 = 8;
+
+    /// Each flag makes the settings stronger.
+    fn rules(kind: QueueKind, flags: u8) -> DeadLetterRules {
+        let mut settings = QueueSettings::of_kind(kind, &QuorumDefaults::default());
+        settings.dead_letter_exchange = (flags & EXCHANGE > 0).then(|| ExchangeName::new("x"));
+        if flags & AT_LEAST_ONCE > 0 {
+            settings.dead_letter_strategy = DeadLetterStrategy::AtLeastOnce;
+        }
+        settings.default_dead_letter_queue &= flags & DEFAULT_QUEUE > 0;
+        settings.is_ephemeral = flags & DURABLE == 0;
+        DeadLetterRules::of(&settings)
+    }
+
+    #[test]
+    fn each_cause_has_its_way_in_both_queue_types() {
+        let usual = DEFAULT_QUEUE | DURABLE;
+        let columns = [
+            usual,
+            usual | EXCHANGE,
+            usual | EXCHANGE | AT_LEAST_ONCE,
+            DEFAULT_QUEUE | EXCHANGE,
+            DURABLE | EXCHANGE,
+        ];
+        let (room, all, once) = (KeepWhileRoom, KeepUntilConfirmed, PublishOnce);
+        let table = [
+            (Died(Rejected), [Drop, room, all, once, once]),
+            (Died(Expired), [Drop, room, all, once, once]),
+            (Died(MaxLength), [Drop, room, all, once, once]),
+            (Died(DeliveryLimit), [Keep, Keep, all, Keep, once]),
+            (Flood, [Drop, once, all, once, once]),
+            (Pending(Expired), [room, room, all, room, room]),
+            (Pending(DeliveryLimit), [Keep, Keep, all, Keep, Keep]),
+            (SourceDeleted(Expired), [room, room, Keep, Drop, Drop]),
+            (SourceDeleted(DeliveryLimit), [Keep, Keep, Keep, Keep, Drop]),
+            (DueWithoutRoute, [room, room, room, Drop, Drop]),
+            (GivenUp, [Keep, Keep, Keep, Keep, Drop]),
+            (Diverged, [Keep, Keep, Keep, Keep, Drop]),
+        ];
+        for kind in [QueueKind::Classic, QueueKind::Quorum] {
+            for (cause, wanted) in table {
+                let ways = columns.map(|flags| rules(kind, flags).way(cause));
+                assert_eq!(ways, wanted, "{kind:?}, {cause:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_stronger_setting_never_keeps_less() {
+        let mut causes = vec![Flood, DueWithoutRoute, GivenUp, Diverged];
+        for reason in [Rejected, Expired, MaxLength, DeliveryLimit] {
+            causes.extend([Died(reason), Pending(reason), SourceDeleted(reason)]);
+        }
+        for kind in [QueueKind::Classic, QueueKind::Quorum] {
+            for (weak, more) in (0..16_u8).flat_map(|weak| (0..16).map(move |more| (weak, more))) {
+                for &cause in &causes {
+                    let way = |flags| rules(kind, flags).way(cause);
+                    assert!(way(weak | more) >= way(weak), "{cause:?}, {weak}, {more}");
+                }
+            }
+        }
+    }
+}
