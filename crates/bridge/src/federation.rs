@@ -4,13 +4,12 @@
 //! upstreams for a queue or an exchange, which gets one link to each (`plan`). `planner` keeps the
 //! links in line with the topology. A queue's link moves messages on demand (`queue_link`). An
 //! exchange's link copies them (`exchange_link`) from a *buffer*, a queue that it declares on the
-//! upstream and binds like the local exchange (`buffer`, `bindings`, `lock`).
+//! upstream and binds like the local exchange (`buffer`, `bindings`).
 
 mod bindings;
 mod buffer;
 mod exchange_link;
 mod headers;
-mod lock;
 mod plan;
 mod plan_memory;
 mod planner;

@@ -11,6 +11,7 @@
 
 mod access;
 mod back_off;
+mod buffer;
 mod carbon_copy;
 mod context;
 mod delivery_limit;

@@ -3,7 +3,6 @@
 //! A binding travels against the direction of messages, and exactly as far as they may come from.
 //! Each link adds an entry to its argument `x-bound-from`, with the number of hops that are left.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use amqp::{Table, Value};
@@ -11,12 +10,10 @@ use broker_core::exchange::hops::BrokerIdentity;
 use broker_core::metadata::Binding;
 
 use super::headers::prepend;
+use crate::buffer::BindingSet;
 
 const BOUND_FROM: &str = "x-bound-from";
 const MATCH: &str = "x-match";
-
-/// Distinct bindings: the arguments of each, by its key and its encoded arguments.
-pub(super) type BindingSet = BTreeMap<(Arc<str>, Vec<u8>), Table>;
 
 /// The two ends of a link, as its bindings see them.
 pub(super) struct BindingPath {

@@ -8,22 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use amqp::{ReplyCode, Table};
+use amqp::Table;
 use broker::{Consume, DeclareExchange};
 use broker_core::exchange::ExchangeKind;
-use broker_core::exchange::hops::BrokerIdentity;
-use broker_core::metadata::{Binding, ExchangeRecord};
-use broker_core::{ConsumerTag, ExchangeName, Metadata, QueueName};
+use broker_core::exchange::hops::{BrokerIdentity, HopRule};
+use broker_core::metadata::ExchangeRecord;
+use broker_core::{ConsumerTag, ExchangeName, Metadata};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::bindings::BindingPath;
-use super::buffer::{Buffer, find_queue, has_code, has_exchange};
 use super::headers::{self, ExchangeOrigin};
-use super::lock::BufferLock;
 use super::plan::Plan;
-use super::upstream::Upstream;
 use super::{FederationLink, UPSTREAM_FAILED};
+use crate::buffer::{Buffer, Reader, find_queue, has_exchange};
 use crate::context::LinkContext;
 use crate::endpoint::Endpoint;
 use crate::error::LinkError;
@@ -33,8 +31,6 @@ use crate::message::{Message, Verdict};
 use crate::naming::fix_cluster_name;
 use crate::supervisor::pause_after;
 
-/// How often a link that empties a queue asks whether messages are left.
-const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a removed link waits before it unbinds its buffer. A policy that is deleted and set
 /// again within this time loses no message.
 const CLEAN_UP_DELAY: Duration = Duration::from_secs(1);
@@ -119,7 +115,7 @@ pub(super) async fn clean_up(
     }
     let (mut source, buffer) = connect(link, exchange, context).await?;
     // The lock is held until the endpoint is closed.
-    BufferLock::acquire(&mut source, &buffer.queue()).await?;
+    buffer.lock(&mut source).await?;
     let found = find_queue(&mut source, &buffer.queue()).await?;
     if found.is_some_and(|found| found.consumer_count > 0) {
         return Ok(());
@@ -135,7 +131,10 @@ pub(super) async fn clean_up(
     }
     let mut attempt = Attempt::new(link, exchange, context, source, buffer).await?;
     for queue in queues {
-        attempt.drain_and_delete(queue).await?;
+        attempt
+            .reader
+            .drain_and_delete(&mut attempt.forwarder, queue)
+            .await?;
     }
     Ok(())
 }
@@ -158,19 +157,23 @@ fn may_share_buffer(link: &FederationLink, other: &FederationLink) -> bool {
     link.id() == other.id() || (is_same_broker && link.remote_name() == other.remote_name())
 }
 
+fn identity(link: &FederationLink, context: &LinkContext) -> BrokerIdentity {
+    BrokerIdentity {
+        cluster_name: context.cluster_name().into(),
+        vhost: link.vhost.as_str().into(),
+    }
+}
+
 async fn connect<'a>(
-    link: &'a FederationLink,
+    link: &FederationLink,
     exchange: &LocalExchange,
-    context: &LinkContext,
+    context: &'a LinkContext,
 ) -> Result<(Endpoint, Buffer<'a>), LinkError> {
     let upstream = link.upstream()?;
     let source = link.connect_upstream(context).await?;
     let remote_vhost = source.vhost().as_str();
     let path = BindingPath {
-        downstream: BrokerIdentity {
-            cluster_name: context.cluster_name().into(),
-            vhost: link.vhost.as_str().into(),
-        },
+        downstream: identity(link, context),
         exchange: exchange.name.to_string(),
         upstream: source.cluster_name().map(|name| BrokerIdentity {
             cluster_name: name.into(),
@@ -178,7 +181,7 @@ async fn connect<'a>(
         }),
         max_hops: upstream.max_hops,
     };
-    let mut buffer = Buffer::new(upstream, path, link.remote_name(), remote_vhost);
+    let mut buffer = super::buffer::of(context, upstream, path, link.remote_name(), remote_vhost);
     buffer.uses_fanout = exchange.state.needs_fanout.load(Ordering::Relaxed);
     Ok((source, buffer))
 }
@@ -187,8 +190,7 @@ async fn connect<'a>(
 struct Attempt<'a> {
     link: &'a FederationLink,
     exchange: &'a LocalExchange,
-    upstream: &'a Upstream,
-    context: &'a LinkContext,
+    reader: Reader,
     buffer: Buffer<'a>,
     forwarder: Forwarder<'a>,
 }
@@ -209,7 +211,11 @@ impl<'a> Attempt<'a> {
             cluster_name: source.cluster_name().map(str::to_owned),
             vhost: source.vhost().to_string(),
         };
-        let (rule, local) = (buffer.hop_rule(), Arc::<str>::from(exchange.name.as_str()));
+        let rule = HopRule {
+            max_hops: upstream.max_hops.into(),
+            downstream: Some(identity(link, context)),
+        };
+        let local = Arc::<str>::from(exchange.name.as_str());
         let rewrite = move |message: &mut Message| {
             message.exchange = local.clone();
             headers::rewrite(message, upstream.trusts_user_id, |headers, message| {
@@ -231,48 +237,35 @@ impl<'a> Attempt<'a> {
         forwarder.reconnect_with(Some(upstream.reconnect_delay), move || {
             link.connect_local(context)
         });
+        let reader = Reader {
+            consume: Consume {
+                queue: buffer.queue(),
+                consumer_tag: ConsumerTag::new(link.consumer_tag(upstream)),
+                no_ack: upstream.ack_mode == AckMode::NoAck,
+                exclusive: false,
+                arguments: Table::new(),
+            },
+            prefetch: upstream.prefetch_count,
+        };
         Ok(Self {
             link,
             exchange,
-            upstream,
-            context,
+            reader,
             buffer,
             forwarder,
         })
     }
 
-    fn local_bindings(&self) -> Vec<Arc<Binding>> {
-        let metadata = self.context.broker().metadata();
-        let vhost = metadata.vhost(&self.link.vhost).ok();
-        vhost.map_or_else(Vec::new, |vhost| {
-            vhost.bindings_from(self.exchange.name.as_str())
-        })
-    }
-
     async fn set_up(&mut self) -> Result<(), LinkError> {
-        let lock = BufferLock::acquire(self.forwarder.source(), &self.buffer.queue()).await?;
+        let lock = self.buffer.lock(self.forwarder.source()).await?;
         self.ensure_remote_exchange().await?;
-        let (queue, interim) = (self.buffer.queue(), self.buffer.interim_queue());
-        let declare = self.buffer.declaration(queue.clone());
-        match self.forwarder.source().declare_queue(declare.clone()).await {
-            Ok(_) => {}
-            // The buffer has other arguments, which only a new queue can change.
-            Err(error) if has_code(&error, ReplyCode::PreconditionFailed) => {
-                let declare_interim = self.buffer.declaration(interim.clone());
-                self.forwarder
-                    .source()
-                    .ensure_queue(declare_interim)
-                    .await?;
-                self.rebind(&interim).await?;
-                self.drain_and_delete(queue.clone()).await?;
-                self.forwarder.source().declare_queue(declare).await?;
-            }
-            Err(error) => return Err(error),
-        }
-        self.rebind(&queue).await?;
-        self.drain_and_delete(interim).await?;
+        self.buffer
+            .set_up(&mut self.forwarder, &self.reader)
+            .await?;
         // From here on, the consumer keeps a removed link from deleting the buffer.
-        self.consume(queue).await?;
+        self.reader
+            .start(self.forwarder.source(), self.buffer.queue())
+            .await?;
         lock.release(self.forwarder.source()).await
     }
 
@@ -295,65 +288,6 @@ impl<'a> Attempt<'a> {
         source.declare_exchange(declare).await
     }
 
-    async fn rebind(&mut self, queue: &QueueName) -> Result<(), LinkError> {
-        let local = self.local_bindings();
-        self.buffer
-            .rebind(self.forwarder.source(), queue, &local)
-            .await
-    }
-
-    async fn consume(&mut self, queue: QueueName) -> Result<(), LinkError> {
-        let consume = Consume {
-            queue,
-            consumer_tag: ConsumerTag::new(self.link.consumer_tag(self.upstream)),
-            no_ack: self.upstream.ack_mode == AckMode::NoAck,
-            exclusive: false,
-            arguments: Table::new(),
-        };
-        let prefetch = self.upstream.prefetch_count;
-        self.forwarder
-            .source()
-            .consume(consume, prefetch)
-            .await
-            .map(drop)
-    }
-
-    /// Forwards all messages of a queue that is no longer bound, and deletes it. It need not exist.
-    async fn drain_and_delete(&mut self, queue: QueueName) -> Result<(), LinkError> {
-        loop {
-            if self.forwarder.is_idle() {
-                let source = self.forwarder.source();
-                let Some(found) = find_queue(source, &queue).await? else {
-                    return Ok(());
-                };
-                // A delivery may have arrived after the cancellation, together with that reply.
-                let is_idle = self.forwarder.is_idle();
-                let source = self.forwarder.source();
-                match (
-                    source.is_consuming(),
-                    found.message_count,
-                    found.consumer_count,
-                ) {
-                    _ if !is_idle => {}
-                    (true, 0, _) => source.cancel().await?,
-                    (true, _, _) => {}
-                    (false, 0, 0) => return source.delete_queue(queue).await,
-                    (false, _, 0) => self.consume(queue.clone()).await?,
-                    // Its unacknowledged messages would be deleted too.
-                    (false, _, _) => {
-                        let why =
-                            format!("queue '{queue}' must be replaced but has another consumer");
-                        return Err(LinkError::new(why));
-                    }
-                }
-            }
-            if let Ok(end) = timeout(DRAIN_INTERVAL, self.forwarder.run()).await {
-                end?;
-                return Err(LinkError::new("the link was stopped"));
-            }
-        }
-    }
-
     /// Forwards and follows the local bindings, until the link is asked to stop.
     async fn forward(&mut self) -> Result<(), LinkError> {
         let exchange = self.exchange;
@@ -367,7 +301,7 @@ impl<'a> Attempt<'a> {
                 end = self.forwarder.run() => return end.map(drop),
                 () = bindings_changed => {
                     let began = Instant::now();
-                    let wanted = self.buffer.wanted_bindings(&self.local_bindings());
+                    let wanted = self.buffer.wanted_bindings();
                     may_update_at = Instant::now() + pause_after(began.elapsed());
                     self.buffer.update_bindings(self.forwarder.source(), wanted).await
                 }
