@@ -39,5 +39,6 @@ mod reload;
 mod request_options;
 mod scripts;
 mod search_limits;
+mod shovel_buffers;
 mod shovel_streams;
 mod shovels;

@@ -110,6 +110,40 @@ impl<'a> Buffer<'a> {
         }
     }
 
+    /// Declares the buffer unless it exists, and binds it. That needs no destination. If it
+    /// `was_bound` as wanted, its exchange is not replaced.
+    pub(crate) async fn collect(
+        &mut self,
+        source: &mut Endpoint,
+        was_bound: bool,
+    ) -> Result<QueueDeclared, LinkError> {
+        let queue = self.queue();
+        if was_bound && find_queue(source, &self.interim_queue()).await?.is_none() {
+            for suffix in SUFFIXES {
+                if has_exchange(source, self.exchange(suffix)).await? {
+                    let declared = source.ensure_queue(self.declaration(queue.clone())).await?;
+                    self.bind(source, suffix, &queue).await?;
+                    return Ok(declared);
+                }
+            }
+        }
+        let lock = self.lock(source).await?;
+        let bound = async {
+            let declared = source.ensure_queue(self.declaration(queue.clone())).await?;
+            self.rebind(source, &queue).await?;
+            Ok::<_, LinkError>(declared)
+        };
+        let declared = bound.await;
+        let released = lock.release(source).await;
+        declared.and_then(|declared| released.map(|()| declared))
+    }
+
+    /// Returns whether the buffer has its arguments, and no replacement is unfinished.
+    pub(crate) async fn is_current(&self, source: &mut Endpoint) -> Result<bool, LinkError> {
+        Ok(self.declare(source).await?
+            && find_queue(source, &self.interim_queue()).await?.is_none())
+    }
+
     /// Declares and binds the buffer. One with other arguments is replaced after its messages have
     /// been forwarded. The caller must have the lock.
     pub(crate) async fn set_up(
@@ -298,6 +332,13 @@ impl<'a> Buffer<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the name of the buffer to which a buffer or an interim queue belongs.
+pub(crate) fn buffer_of(queue: &str) -> &str {
+    let rest = queue.strip_suffix(INTERIM_SUFFIX);
+    rest.and_then(|rest| rest.strip_suffix(' '))
+        .unwrap_or(queue)
 }
 
 pub(crate) fn has_code(error: &LinkError, code: ReplyCode) -> bool {

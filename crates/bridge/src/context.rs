@@ -20,7 +20,7 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Why a link is asked to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// It is no longer defined.
+    /// It is no longer defined, or its new definition does not use what it has declared.
     Removed,
     /// Its definition has changed, or another node runs it from now on.
     Replaced,

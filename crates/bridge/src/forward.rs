@@ -277,7 +277,8 @@ impl<'a> Forwarder<'a> {
         Some(limit.saturating_sub(self.taken))
     }
 
-    fn remaining(&self) -> Option<u64> {
+    /// Returns how many messages must still be confirmed to reach the limit, if there is one.
+    pub(crate) fn remaining(&self) -> Option<u64> {
         Some(self.remaining_untaken()? + self.unconfirmed.len() as u64)
     }
 

@@ -36,6 +36,12 @@ pub trait Link: PartialEq + Sized + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether [`Link::clean_up`] must be called when it gets this successor or none, even if
+    /// it does not run.
+    fn needs_clean_up(&self, _successor: Option<&Self>) -> bool {
+        false
+    }
+
     /// Makes one attempt: connects, and forwards until the link fails or is asked to stop.
     ///
     /// A link that is running has three seconds to return after [`LinkContext::stopped`]. One that
@@ -44,7 +50,8 @@ pub trait Link: PartialEq + Sized + Send + Sync + 'static {
     fn run(&self, context: &LinkContext) -> impl Future<Output = Result<(), LinkError>> + Send;
 
     /// Removes what the link has left on other brokers. It is called once, on the node that ran the
-    /// link, after the link has stopped because it is no longer defined. It has ten seconds.
+    /// link, after the link has stopped because it is no longer defined, or as
+    /// [`Link::needs_clean_up`] says. It has ten seconds.
     fn clean_up(
         &self,
         _context: &LinkContext,

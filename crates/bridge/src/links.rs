@@ -12,8 +12,9 @@ use tokio_util::task::TaskTracker;
 
 use crate::federation;
 use crate::files::{self, FileParameter};
+use crate::link::Link;
 use crate::node::{BridgesOptions, LinkNode};
-use crate::shovel::Shovel;
+use crate::shovel::{Shovel, delete_orphans};
 use crate::status::{LinkId, LinkStatus};
 use crate::supervisor::Supervisor;
 
@@ -39,6 +40,7 @@ impl Bridges {
         options: BridgesOptions,
         parameters: Vec<FileParameter>,
     ) -> Self {
+        let earlier = Shovel::desired(&broker.metadata());
         // A link that was removed from the configuration while the node was down must not start.
         let stored = timeout(STORE_WAIT_MAX, files::store(&broker, &parameters, true)).await;
         let node = Arc::new(LinkNode {
@@ -54,8 +56,11 @@ impl Bridges {
         let shutdown = node.shutdown.clone();
         node.tasks
             .spawn(shutdown.run_until_cancelled_owned(storing));
+        let deleting = delete_orphans(node.broker.clone());
+        node.tasks
+            .spawn(node.shutdown.clone().run_until_cancelled_owned(deleting));
         node.broker.set_runs_links(true);
-        let reconciled = vec![Supervisor::<Shovel>::start(&node), federation::start(&node)];
+        let reconciled = vec![Supervisor::start(&node, earlier), federation::start(&node)];
         let links = Self {
             node,
             reconciled,

@@ -1,12 +1,15 @@
 //! Shovels: links that a runtime parameter of the component `shovel` defines.
 //!
 //! `definition` reads the parameter, `rewrite` changes the messages, and `position` keeps the place
-//! in a stream.
+//! in a stream. A shovel from an exchange reads from a `buffer`, which `removal` and `orphans` delete.
 
+mod buffer;
 mod cycle;
 mod definition;
+mod orphans;
 mod position;
 mod properties;
+mod removal;
 mod rewrite;
 
 use std::collections::BTreeMap;
@@ -15,16 +18,21 @@ use std::time::Duration;
 
 use amqp::Table;
 use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
-use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord};
+use broker_core::metadata::{
+    Feature, NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord,
+};
 use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::buffer::BoundFlag;
 use self::definition::{DEFAULT_VHOST, Definition, DeleteAfter, End};
+pub(crate) use self::orphans::delete_orphans;
 use self::position::Position;
 use self::rewrite::Rewriter;
 use crate::access::{check_local_access, is_administrator};
+use crate::buffer::{Buffer, Reader};
 use crate::context::LinkContext;
 use crate::endpoint::{Endpoint, EndpointOptions};
 use crate::error::LinkError;
@@ -92,6 +100,9 @@ pub(crate) struct Shovel {
     permissions: Vec<Option<PermissionRecord>>,
     /// This too is checked only when a local end is opened.
     is_of_administrator: bool,
+    /// Whether it reads an exchange through a buffer. A node of release 0.5.0 would leave that unread.
+    has_buffer: bool,
+    bound: BoundFlag,
 }
 
 impl Shovel {
@@ -114,7 +125,12 @@ impl Shovel {
                 .collect(),
             _ => Vec::new(),
         };
+        let reads_exchange = definition
+            .as_ref()
+            .is_ok_and(|own| own.is_supported() && own.source.queue.is_none());
         Self {
+            has_buffer: reads_exchange && metadata.has_feature(Feature::SafeDefaults),
+            bound: BoundFlag::default(),
             vhost: parameter.vhost.clone(),
             name: parameter.name.clone(),
             is_of_administrator: is_administrator(metadata, &author),
@@ -220,6 +236,21 @@ impl Shovel {
         Ok(destination)
     }
 
+    /// Makes its buffer collect, if it has one. Returns that with its counts.
+    async fn collect(
+        &self,
+        context: &LinkContext,
+        end: &End,
+        source: &mut Endpoint,
+    ) -> Result<Option<(Buffer<'static>, QueueDeclared)>, LinkError> {
+        if !self.has_buffer {
+            return Ok(None);
+        }
+        let mut own = buffer::of(context, &self.name, end, source).await?;
+        let declared = buffer::collect(&mut own, source, &self.bound).await?;
+        Ok(declared.map(|declared| (own, declared)))
+    }
+
     /// Connects and forwards. Returns `LimitReached` when the shovel has to be deleted.
     async fn forward(
         &self,
@@ -229,6 +260,11 @@ impl Shovel {
     ) -> Result<ForwardEnd, LinkError> {
         let source = self.connect(context, &definition.source).await;
         let mut source = source.map_err(|error| error.context(SOURCE_UNREACHABLE))?;
+        // This comes first, because the destination may be away.
+        let collecting = Box::pin(self.collect(context, &definition.source, &mut source)).await;
+        let (mut buffer, declared) = collecting
+            .map_err(|error| error.context(TOPOLOGY_FAILED))?
+            .unzip();
         let destination = self.connect(context, &definition.destination).await;
         let mut destination =
             destination.map_err(|error| error.context(DESTINATION_UNREACHABLE))?;
@@ -236,7 +272,7 @@ impl Shovel {
             let checked = check_exchange(&definition.destination, &mut destination).await;
             checked.map_err(|error| error.context(TOPOLOGY_FAILED))?;
         }
-        let declared = set_up(definition, &mut source, &mut destination).await;
+        let declared = set_up(definition, declared, &mut source, &mut destination).await;
         let declared = declared.map_err(|error| error.context(TOPOLOGY_FAILED))?;
         let limit = match definition.delete_after {
             DeleteAfter::Never => None,
@@ -261,13 +297,14 @@ impl Shovel {
         let (options, prefetch) = forward_options(definition, limit);
         let binding = private_binding(&definition.source, &declared.queue);
         let mut position = Position::new(context, &self.name, definition);
-        let consume = Consume {
-            queue: declared.queue,
-            consumer_tag: ConsumerTag::new(&definition.consumer_name),
-            no_ack: options.ack_mode == AckMode::NoAck,
-            exclusive: false,
-            arguments: position.resume(&source),
-        };
+        let arguments = position.resume(&source);
+        let reader = reader(
+            definition,
+            declared.queue.clone(),
+            arguments,
+            options,
+            prefetch,
+        );
         let rewriter = Rewriter::new(definition, self.hop(context, &source, &destination));
         let starting = Forwarder::new(context, source, destination, options, |message| {
             rewriter.rewrite(message);
@@ -292,13 +329,22 @@ impl Shovel {
                 Ok::<_, LinkError>(destination)
             }
         });
-        let consumed = forwarder.source().consume(consume, prefetch).await;
+        if let Some(buffer) = &mut buffer
+            && let Err(error) = Box::pin(renew(buffer, &mut forwarder, &reader)).await
+        {
+            if forwarder.remaining() != Some(0) {
+                return Err(error.context(TOPOLOGY_FAILED));
+            }
+            forwarder.finish().await?;
+            return Ok(ForwardEnd::LimitReached);
+        }
+        let consumed = reader.start(forwarder.source(), declared.queue).await;
         if let Err(error) = consumed {
             position.on_refused_consumer(&error).await?;
             return Err(error.context("failed to consume from source"));
         }
         let forwarding = async move {
-            let end = run_forwarder(&mut forwarder, binding, deadline).await?;
+            let end = run_forwarder(&mut forwarder, buffer.as_ref(), binding, deadline).await?;
             forwarder.finish().await?;
             Ok::<_, LinkError>(end)
         };
@@ -401,6 +447,10 @@ impl Link for Shovel {
         cause == Some(PauseCause::DeliveryCount) && self.definition == earlier.definition
     }
 
+    fn needs_clean_up(&self, successor: Option<&Self>) -> bool {
+        self.abandons_buffer(successor)
+    }
+
     async fn run(&self, context: &LinkContext) -> Result<(), LinkError> {
         let definition = self.definition.as_ref();
         let definition = definition.map_err(|invalid| LinkError::new(invalid.summary()))?;
@@ -417,6 +467,9 @@ impl Link for Shovel {
         }
         if definition.is_kept_when_finished {
             context.wait_for_close().await;
+            if self.has_buffer {
+                Box::pin(self.delete_buffer(context, definition, false)).await?;
+            }
             context.set_running();
             context.cell.status.lock().counts.remaining = Some(0);
             context.stopped().await;
@@ -432,6 +485,9 @@ impl Link for Shovel {
         let Ok(definition) = &self.definition else {
             return Ok(());
         };
+        if self.has_buffer {
+            return self.leave_buffer(context, definition).await;
+        }
         let position = Position::new(context, &self.name, definition);
         position.delete().await
     }
@@ -462,12 +518,14 @@ async fn check_exchange(end: &End, destination: &mut Endpoint) -> Result<(), Lin
 /// Declares the queues. Returns the one to consume from.
 async fn set_up(
     definition: &Definition,
+    buffer: Option<QueueDeclared>,
     source: &mut Endpoint,
     destination: &mut Endpoint,
 ) -> Result<QueueDeclared, LinkError> {
-    let declared = match definition.source.declaration() {
-        Some(declaration) => source.ensure_queue(declaration).await?,
-        None => bind_private_queue(&definition.source, source).await?,
+    let declared = match (buffer, definition.source.declaration()) {
+        (Some(buffer), _) => buffer,
+        (None, Some(declaration)) => source.ensure_queue(declaration).await?,
+        (None, None) => bind_private_queue(&definition.source, source).await?,
     };
     if let Some(declaration) = definition.destination.declaration() {
         destination.ensure_queue(declaration).await?;
@@ -475,6 +533,38 @@ async fn set_up(
     Ok(declared)
 }
 
+/// Replaces a buffer that was declared with other arguments.
+async fn renew(
+    buffer: &mut Buffer<'_>,
+    forwarder: &mut Forwarder<'_>,
+    reader: &Reader,
+) -> Result<(), LinkError> {
+    if buffer.is_current(forwarder.source()).await? {
+        return Ok(());
+    }
+    let lock = buffer.lock(forwarder.source()).await?;
+    buffer.set_up(forwarder, reader).await?;
+    lock.release(forwarder.source()).await
+}
+
+fn reader(
+    definition: &Definition,
+    queue: QueueName,
+    arguments: Table,
+    options: ForwardOptions,
+    prefetch: u16,
+) -> Reader {
+    let consume = Consume {
+        queue,
+        consumer_tag: ConsumerTag::new(&definition.consumer_name),
+        no_ack: options.ack_mode == AckMode::NoAck,
+        exclusive: false,
+        arguments,
+    };
+    Reader { consume, prefetch }
+}
+
+/// Reads an exchange without a buffer.
 async fn bind_private_queue(end: &End, source: &mut Endpoint) -> Result<QueueDeclared, LinkError> {
     let declaration = DeclareQueue {
         queue: QueueName::new(""),
@@ -505,6 +595,7 @@ fn private_binding(end: &End, queue: &QueueName) -> Option<BindQueue> {
 /// Forwards until the forwarder ends or the deadline has passed, and keeps the source's binding.
 async fn run_forwarder(
     forwarder: &mut Forwarder<'_>,
+    buffer: Option<&Buffer<'_>>,
     binding: Option<BindQueue>,
     deadline: Option<Instant>,
 ) -> Result<ForwardEnd, LinkError> {
@@ -518,7 +609,10 @@ async fn run_forwarder(
         }
         // The reply could wait behind the deliveries of a backlog.
         if let Some(binding) = binding.clone().filter(|_| forwarder.is_idle()) {
-            let bound = forwarder.source().bind_queue(binding).await;
+            let bound = match buffer {
+                Some(buffer) => buffer.check(forwarder.source()).await,
+                None => forwarder.source().bind_queue(binding).await,
+            };
             bound.map_err(|error| error.context("failed to keep the binding on the source"))?;
         }
     }

@@ -71,9 +71,18 @@ impl<L: Link> Supervisor<L> {
         (supervisor, receiver)
     }
 
-    /// Starts the supervisor. Returns the count of metadata changes that it has acted on.
-    pub(crate) fn start(node: &Arc<LinkNode>) -> watch::Receiver<u64> {
-        let (supervisor, receiver) = Self::new(node);
+    /// Starts the supervisor. `earlier` are the links from before the configuration was stored.
+    /// Returns the count of metadata changes that it has acted on.
+    pub(crate) fn start(node: &Arc<LinkNode>, earlier: Vec<L>) -> watch::Receiver<u64> {
+        let (mut supervisor, receiver) = Self::new(node);
+        let desired = L::desired(&node.broker.metadata());
+        let desired = BTreeMap::from_iter(desired.into_iter().map(|link| (link.id(), link)));
+        for link in earlier {
+            let id = link.id();
+            if link.needs_clean_up(desired.get(&id)) {
+                supervisor.clean_up(id, Arc::new(link));
+            }
+        }
         node.tasks.spawn(supervisor.run());
         receiver
     }
@@ -154,7 +163,11 @@ impl<L: Link> Supervisor<L> {
                 Some(slot) => {
                     let keeps_probe = slot.owner == owner && link.keeps_probe_of(&slot.link);
                     let probe = keeps_probe.then(|| self.probe_of(&id)).flatten();
-                    self.stop(id.clone(), slot, StopReason::Replaced);
+                    if slot.link.needs_clean_up(Some(&link)) {
+                        self.remove(id.clone(), slot);
+                    } else {
+                        self.stop(id.clone(), slot, StopReason::Replaced);
+                    }
                     self.add(&id, link, owner, probe)
                 }
                 None => self.add(&id, link, owner, None),
@@ -167,7 +180,7 @@ impl<L: Link> Supervisor<L> {
                 events::publish_removed(&self.node.broker, &cell);
             }
             if let Some(slot) = self.slots.remove(&id) {
-                self.stop(id, slot, StopReason::Removed);
+                self.remove(id, slot);
             }
         }
     }
@@ -184,6 +197,34 @@ impl<L: Link> Supervisor<L> {
             stop.send_replace(Some(reason));
             self.ending.insert(id, task);
         }
+    }
+
+    /// Stops a link, and lets it clean up.
+    fn remove(&mut self, id: LinkId, slot: Slot<L>) {
+        let is_owner = slot.owner == Some(self.node.broker.cluster_node().unwrap_or(0));
+        if slot.task.is_none() && is_owner && slot.link.needs_clean_up(None) {
+            self.clean_up(id, slot.link);
+        } else {
+            self.stop(id, slot, StopReason::Removed);
+        }
+    }
+
+    /// Lets a link that does not run clean up.
+    fn clean_up(&mut self, id: LinkId, link: Arc<L>) {
+        let status = LinkStatus {
+            id: id.clone(),
+            title: link.describe().title,
+            node: self.node.broker.cluster_node(),
+            state: LinkState::Down,
+            since_ms: platform::clock::now_ms(),
+            error: None,
+            queues: Vec::new(),
+            details: BTreeMap::new(),
+            counts: LinkCounts::default(),
+        };
+        let cell = Arc::new(StatusCell::new(status, true));
+        let (_, task) = self.spawn(&id, link, cell, Some(StopReason::Removed));
+        self.ending.insert(id, task);
     }
 
     fn probe_of(&self, id: &LinkId) -> Option<Probe> {
@@ -231,7 +272,7 @@ impl<L: Link> Supervisor<L> {
         if is_local && !runs {
             events::publish_status(&self.node.broker, &cell);
         }
-        let task = runs.then(|| self.spawn(id, link.clone(), cell));
+        let task = runs.then(|| self.spawn(id, link.clone(), cell, None));
         Slot { link, owner, task }
     }
 
@@ -240,8 +281,9 @@ impl<L: Link> Supervisor<L> {
         id: &LinkId,
         link: Arc<L>,
         cell: Arc<StatusCell>,
+        stop: Option<StopReason>,
     ) -> (watch::Sender<Option<StopReason>>, JoinHandle<()>) {
-        let (sender, stop) = watch::channel(None);
+        let (sender, stop) = watch::channel(stop);
         let runner = Runner {
             link,
             node: self.node.clone(),

@@ -266,6 +266,17 @@ impl End {
         local.map(|uri| uri.vhost(DEFAULT_VHOST))
     }
 
+    /// Returns whether both may connect to the same vhost of the same broker.
+    pub(super) fn shares_address_with(&self, other: &Self) -> bool {
+        let address = |uri: &LinkUri| {
+            let host = (!uri.is_local()).then(|| uri.to_string());
+            (host, uri.vhost(DEFAULT_VHOST))
+        };
+        let is_other = |own: &LinkUri| other.uris.iter().any(|uri| address(uri) == address(own));
+        self.uris.iter().any(is_other)
+            || (self.secret_uri.is_some() && self.secret_uri == other.secret_uri)
+    }
+
     /// Returns the queue that messages enter without being routed, if there is one.
     pub(super) fn only_queue(&self) -> Option<&str> {
         self.queue.as_deref().filter(|_| self.keeps_route)

@@ -124,7 +124,7 @@ const addShovel = () => formButton('Add a shovel', 'Add', () => [
   vhostField(),
   uriField('src-uri', 'Source URI', { help: 'Leave it empty for this virtual host.' }),
   ['src-queue', 'Source queue'],
-  ['src-exchange', 'Source exchange', { help: 'Instead of a queue. It misses what is published while the shovel is down.' }],
+  ['src-exchange', 'Source exchange', { help: 'Instead of a queue. A queue on the source keeps what is published while the shovel is down.' }],
   ['src-exchange-key', 'Source binding key'],
   uriField('dest-uri', 'Destination URI', { help: 'Leave it empty for this virtual host.' }),
   ['dest-queue', 'Destination queue'],

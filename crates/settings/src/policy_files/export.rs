@@ -244,7 +244,7 @@ impl Exporter {
 
     /// Deletes the queues and exchanges that a file must not declare, with their bindings.
     fn remove_objects_of_clients(&mut self, metadata: &mut Metadata) -> Result<(), Refusal> {
-        const OF_LINK: &str = "a federation link has declared it";
+        const OF_LINK: &str = "a shovel or a federation link has declared it";
         let mut removals = Vec::new();
         for own in metadata
             .queues()
