@@ -72,7 +72,7 @@ fn store_of(broker: &Broker, plan: &Plan, queue: Queue) -> Option<(QueueId, Opti
             return Some((vhost.exchange(&exchange)?.record().delay_store?, None));
         }
         (_, Some(stage)) if stage.kind == StageKind::Exchange => {
-            federation_buffer(vhost, &stage.route(queue).0)?
+            link_buffer(vhost, queue, &stage.route(queue).0)?
         }
         _ => vhost.queue(queue.name())?,
     };
@@ -80,8 +80,12 @@ fn store_of(broker: &Broker, plan: &Plan, queue: Queue) -> Option<(QueueId, Opti
     Some((record.id, home))
 }
 
-fn federation_buffer<'a>(vhost: &'a Vhost, exchange: &str) -> Option<&'a QueueRecord> {
-    let prefix = format!("federation: {exchange} ->");
+fn link_buffer<'a>(vhost: &'a Vhost, stage: Queue, exchange: &str) -> Option<&'a QueueRecord> {
+    let prefixes = [
+        format!("federation: {exchange} ->"),
+        format!("sluicemq.shovel.{}.", crate::pipeline::link_name(stage)),
+    ];
+    let is_buffer = |name: &str| prefixes.iter().any(|own| name.starts_with(own.as_str()));
     let mut queues = vhost.queues().map(|own| &**own);
-    queues.find(|own| own.durable && own.name.as_str().starts_with(&prefix))
+    queues.find(|own| own.durable && is_buffer(own.name.as_str()))
 }

@@ -30,7 +30,7 @@ enum Fate {
     NotAccepted,
     /// A TTL, a length limit or a purge has dropped it, and a broker must have counted that.
     Dropped,
-    /// It was deleted with its queue, missed by a shovel from an exchange, or lost as an at-most-once dead letter.
+    /// It was deleted with its queue, or lost as an at-most-once dead letter.
     Uncounted,
     Lost,
 }
@@ -183,23 +183,11 @@ impl Message<'_> {
 
     /// Returns what explains that the message is gone.
     fn excuse(&self) -> Option<Fate> {
-        let pipeline = self.pipeline;
         if self.copies().any(|copy| copy.is_dropped()) {
             return Some(Fate::Dropped);
         }
-        // An exchange "is read through an exclusive queue, so messages are lost while the shovel is
-        // down" (`docs/reference/shovels.md`).
-        let is_missed = pipeline.shovels_exchange()
-            && self.copies().all(|subject| {
-                subject.copy.queue.queue == Queue::Sibling
-                    || subject
-                        .final_removal()
-                        .is_some_and(|last| last.reason == RemovalReason::Refused)
-            })
-            && may_interrupt_hop(self.timeline, Queue::Stage(0), self.published.at..NEVER);
         let is_deleted = self.copies().any(|copy| copy.is_deleted_with_queue());
-        (is_missed || is_deleted || self.has_overflowed() || self.had_no_route())
-            .then_some(Fate::Uncounted)
+        (is_deleted || self.has_overflowed() || self.had_no_route()).then_some(Fate::Uncounted)
     }
 
     /// Returns whether a length limit has made it a dead letter that may be published only once.

@@ -235,12 +235,12 @@ fn a_link_gets_near_a_delivery_limit_only_by_a_recent_fault_of_its_own() {
 }
 
 #[test]
-fn a_shovel_from_an_exchange_misses_messages_only_if_it_is_interrupted() {
+fn a_shovel_from_an_exchange_misses_no_message_even_if_it_is_interrupted() {
     let mut from_exchange = pipeline(Hop::Shovel, &[]);
     from_exchange.stages[0].kind = StageKind::Exchange;
     let (source, node) = (Queue::Stage(0), 4);
     let running = || accepted().then(Event::LinkRuns { source, node });
-    assert_eq!(violated(&from_exchange, &running().fault(4)), []);
+    assert_eq!(violated(&from_exchange, &running().fault(4)), [Check::Lost]);
     assert_eq!(violated(&from_exchange, &running().fault(5)), [Check::Lost]);
 }
 
