@@ -35,6 +35,7 @@ mod queue_permissions;
 mod quorum_consumers;
 mod quorum_policies;
 mod quorum_rules;
+mod redrive;
 mod reload;
 mod request_options;
 mod scripts;

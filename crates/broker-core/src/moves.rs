@@ -1,9 +1,43 @@
-//! The address of a message that an operator moves into a queue, which later routes its dead letter.
+//! Where a dead letter is redriven to, and the address of a message that an operator moves into a
+//! queue, which later routes its dead letter.
 
-use amqp::Table;
+use amqp::{Properties, Table};
 
 use crate::metadata::Vhost;
-use crate::router::{DELAY_HEADER, RouteRequest, RouteResult, carbon_copy_keys};
+use crate::router::{DELAY_HEADER, RouteRequest, RouteResult, carbon_copy_keys, delay_ms_of};
+
+/// What a dead letter is the copy of. A redrive sends it nowhere else, because the other queues that
+/// its exchange routes to have had the message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The queue that it died in.
+    Queue,
+    /// The delayed exchange that it was published to, and that has not released it.
+    DelayedExchange,
+}
+
+/// Returns the origin of a dead letter that was published to `exchange` and died in `died_in`, or
+/// `None` if that no longer exists.
+pub fn origin(
+    vhost: &Vhost,
+    died_in: &str,
+    exchange: &str,
+    properties: &Properties<'_>,
+) -> Option<Origin> {
+    // A queue may have the exchange's name, but its messages have a negated delay or none.
+    let is_waiting = || {
+        properties
+            .header(DELAY_HEADER)
+            .is_some_and(|delay| delay_ms_of(&delay).is_some())
+    };
+    let is_delayed = vhost
+        .exchange(exchange)
+        .is_some_and(|found| found.is_delayed());
+    if died_in == exchange && is_delayed && is_waiting() {
+        return Some(Origin::DelayedExchange);
+    }
+    vhost.queue(died_in).map(|_| Origin::Queue)
+}
 
 /// Returns whether a message that is moved into `queue` should get that queue's name as its routing
 /// key: its dead letter would reach a queue with that key, and none with its own.

@@ -255,7 +255,7 @@ fn delay_ms(request: &RouteRequest<'_>) -> Option<u64> {
     delay_ms_of(request.message.headers()?.get(DELAY_HEADER)?)
 }
 
-fn delay_ms_of(header: &amqp::Value) -> Option<u64> {
+pub(crate) fn delay_ms_of(header: &amqp::Value) -> Option<u64> {
     let ms = match header {
         // These casts saturate.
         amqp::Value::F32(number) => *number as i64,

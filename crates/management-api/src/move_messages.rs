@@ -111,8 +111,8 @@ pub struct MoveReport {
     pub matched: u64,
     /// Messages that the destination accepted.
     pub moved: u64,
-    /// Messages that were unroutable or that the destination rejected; they stay in the source
-    /// queue.
+    /// Messages that were unroutable, that the destination rejected, or whose queue is gone; they stay
+    /// in the source queue.
     pub refused: u64,
     /// The last entry examined.
     #[serde(skip_serializing_if = "Option::is_none")]

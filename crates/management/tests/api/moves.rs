@@ -172,3 +172,30 @@ async fn a_message_gets_the_queues_address_if_only_that_routes_its_dead_letter_o
         );
     }
 }
+
+#[tokio::test]
+async fn a_redrive_publishes_to_an_exchange_only_what_a_delayed_exchange_has_not_released() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let delayed = json!({"type": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}});
+    admin.create("/api/exchanges/%2F/later", delayed).await;
+    admin.declare_plain("dead").await;
+    for (queue, exchange, delay, moved) in [
+        ("later", "later", 60_000, 1),
+        // A deleted queue that had the exchange's name.
+        ("later", "later", -60_000, 0),
+        ("later", "amq.fanout", 60_000, 0),
+        ("dead", "amq.fanout", 0, 0),
+    ] {
+        let death = json!({"queue": queue, "exchange": exchange, "routing-keys": ["k"]});
+        let properties = json!({"headers": {"x-death": [death], "x-delay": delay}});
+        publish(&admin, "amq.default", "dead", properties).await;
+        let path = "/api/queues/%2F/dead/redrive";
+        let report = admin.post_json(path, json!({})).await;
+        assert_eq!(report["moved"], moved, "{report}");
+        if moved == 0 {
+            expect_refusal(&report, "use move");
+        }
+        admin.remove("/api/queues/%2F/dead/contents").await;
+    }
+}

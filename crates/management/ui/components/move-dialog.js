@@ -77,12 +77,12 @@ function outcome({ examined, matched, moved, refused: left, samples, reasons }, 
     { title: 'Would go to', field: 'to_exchange', show: (exchange, { to_routing_key: key }) =>
       (exchange === '' ? `queue ${key}` : `exchange ${exchange} with routing key ${key}`) },
   ];
-  const done = isDryRun ? `${counted(matched, 'message')} would be moved` : `${counted(moved, 'message')} moved`;
+  const done = isDryRun ? `${counted(matched - left, 'message')} would be moved` : `${counted(moved, 'message')} moved`;
   return [
     element('p', {}, element('strong', {}, done), `, of ${count(examined)} examined.`),
-    left > 0 && element('p', { class: 'refusal' }, `${counted(left, 'message')} stayed here.`),
+    left > 0 && element('p', { class: 'refusal' }, `${counted(left, 'message')} ${isDryRun ? 'would stay' : 'stayed'} here.`),
     ...reasons.map((reason) => note(reason)),
-    isDryRun && samples.length > 0 && table(matched > samples.length ? 'The first of them' : 'Destinations', columns, samples),
+    isDryRun && samples.length > 0 && table(matched - left > samples.length ? 'The first of them' : 'Destinations', columns, samples),
   ];
 }
 

@@ -13,9 +13,10 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use broker::admin::{AuditScope, MessageState, QueuedMessage};
+use broker_core::VhostName;
 use broker_core::audit::Action;
 use broker_core::metadata::{QueueId, QueueRecord};
-use broker_core::{QueueName, VhostName, moves};
+use broker_core::moves::{self, Origin};
 use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget, MovedAddress};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -183,6 +184,9 @@ struct MoveJob {
     is_by_administrator: bool,
 }
 
+/// The error is the reason why a message stays in its queue.
+type OrStays<T> = std::result::Result<T, String>;
+
 /// A message that matched the filter, with the copy to publish.
 struct SelectedMessage {
     entry: u64,
@@ -315,15 +319,23 @@ impl MoveJob {
                 continue;
             }
             let message = self.api.broker().load_message(self.record.id, message);
-            if let Some(one) = self.select(&message, now_ms) {
-                outcome.matched += 1;
-                chosen.push(one);
+            let Some(selected) = self.select(&message, now_ms) else {
+                continue;
+            };
+            outcome.matched += 1;
+            match selected {
+                Ok(one) => chosen.push(one),
+                Err(reason) => {
+                    outcome.refused += 1;
+                    outcome.add_reason(&reason);
+                }
             }
         }
         (outcome, chosen)
     }
 
-    fn select(&self, message: &QueuedMessage, now_ms: u64) -> Option<SelectedMessage> {
+    /// Returns `None` if the message does not match, and the reason if it matches but must stay.
+    fn select(&self, message: &QueuedMessage, now_ms: u64) -> Option<OrStays<SelectedMessage>> {
         message.with_view(|view| {
             let properties = amqp::Properties::trusted(view.properties);
             let death = LastDeath::of(&properties);
@@ -338,10 +350,18 @@ impl MoveJob {
                 ),
                 None => {
                     let is_trusted = self.is_by_administrator || message.is_dead_letter();
-                    self.redrive_target(death.as_ref()?, view.routing_key, is_trusted)
+                    match self.redrive_target(
+                        death.as_ref()?,
+                        &properties,
+                        view.routing_key,
+                        is_trusted,
+                    ) {
+                        Ok(target) => target,
+                        Err(reason) => return Some(Err(reason)),
+                    }
                 }
             };
-            Some(SelectedMessage {
+            Some(Ok(SelectedMessage {
                 entry: message.entry,
                 death,
                 copy: MessageCopy {
@@ -350,7 +370,7 @@ impl MoveJob {
                     properties: view.properties.to_vec(),
                     body: view.body.to_vec(),
                 },
-            })
+            }))
         })?
     }
 
@@ -382,31 +402,42 @@ impl MoveJob {
         (by_name.clone(), if is_readdressed { by_name } else { own })
     }
 
-    /// Returns where a dead letter is redriven to, and the address that it arrives with. The target
-    /// is only the queue that dead-lettered it. If that queue is deleted, or is the source of the
-    /// redrive, the target is the exchange that the message was published to.
+    /// Returns where a dead letter is redriven to and the address that it arrives with, or why it
+    /// stays. The target is only its [`Origin`].
     ///
     /// The original address is restored only from a trusted `x-death` header. A publisher could
     /// otherwise make a message appear to come from an exchange that it may not write to.
     fn redrive_target(
         &self,
         death: &LastDeath,
+        properties: &amqp::Properties<'_>,
         own_key: broker::RoutingKey<'_>,
         is_trusted: bool,
-    ) -> (Address, Address) {
+    ) -> OrStays<(Address, Address)> {
         let metadata = self.api.broker().metadata();
-        let vhost = metadata.vhost(&self.vhost);
-        let is_there = vhost.is_ok_and(|vhost| vhost.queue(&death.queue).is_some());
-        let queue = QueueName::new(&death.queue);
+        let vhost = metadata.vhost(&self.vhost).ok();
+        let queue = &death.queue;
+        let origin = vhost.and_then(|own| moves::origin(own, queue, &death.exchange, properties));
         let key = own_key.bytes_of_last_death(&death.routing_key);
         let original = (death.exchange.clone(), key.into_owned());
-        let to = if is_there && queue != self.record.name {
-            (String::new(), death.queue.clone().into_bytes())
-        } else {
-            original.clone()
+        let to = match origin {
+            Some(Origin::DelayedExchange) => original.clone(),
+            Some(Origin::Queue) if queue == self.record.name.as_str() => {
+                return Err(format!(
+                    "messages that were dead-lettered from queue '{queue}' are back in it; \
+                     use move to send them elsewhere"
+                ));
+            }
+            Some(Origin::Queue) => (String::new(), queue.clone().into_bytes()),
+            None => {
+                return Err(format!(
+                    "messages came from queue '{queue}', which does not exist; declare it and \
+                     redrive again, or use move to send them elsewhere"
+                ));
+            }
         };
         let shown = if is_trusted { original } else { to.clone() };
-        (to, shown)
+        Ok((to, shown))
     }
 }
 
