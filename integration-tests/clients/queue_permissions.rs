@@ -37,7 +37,13 @@ fn start() -> BrokerProcess {
         ("foreign", "fanout"),
         ("t.topic", "topic"),
     ] {
-        channel.declare_exchange(&ExchangeSpec::durable(exchange, kind));
+        // A redrive publishes only to an exchange that can delay.
+        let spec = ExchangeSpec::durable(exchange, "x-delayed-message");
+        channel.declare_exchange(&if kind == "fanout" {
+            spec.argument("x-delayed-type", kind)
+        } else {
+            ExchangeSpec::durable(exchange, kind)
+        });
         channel.bind("sink", exchange, "#");
     }
     let keys = json!({"exchange": "t.topic", "write": "^t\\.", "read": ".*"});
@@ -83,6 +89,22 @@ impl Attempt<'_> {
         channel.publish(&Publication::new(self.exchange, "k", "m"));
         channel.expect_ready(&self.queue, 1);
         channel.delete("origin");
+    }
+
+    /// Creates the queue with one dead letter that the exchange has not released.
+    fn fill_with_delayed(&self) {
+        let channel = self.broker.channel();
+        channel.declare(&QueueSpec::durable(&self.queue));
+        let death =
+            json!({"queue": self.exchange, "exchange": self.exchange, "routing-keys": ["k"]});
+        let message = json!({
+            "properties": {"headers": {"x-death": [death], "x-delay": 1}},
+            "routing_key": self.queue, "payload": "m", "payload_encoding": "string",
+        });
+        self.broker
+            .http()
+            .post("/api/exchanges/%2F/amq.default/publish", &message);
+        channel.expect_ready(&self.queue, 1);
     }
 
     fn declare_over_amqp(&self) -> bool {
@@ -131,10 +153,12 @@ impl Attempt<'_> {
     }
 
     fn transfer(&self, route: &str, dry_run: bool) -> bool {
-        self.fill();
         let mut body = json!({"dry_run": dry_run});
         if route == "/move" {
+            self.fill();
             body["to"] = json!({"exchange": self.exchange});
+        } else {
+            self.fill_with_delayed();
         }
         let answer = self.send("POST", &self.path(route), &body);
         if answer.status == 401 {
