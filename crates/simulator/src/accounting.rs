@@ -9,7 +9,7 @@ use broker_core::queue::{MessageBalance, RemovalReason};
 
 use crate::environment::scheduler::current_node;
 use crate::history::{self, Check};
-use crate::pipeline::{Pipeline, Publishing};
+use crate::pipeline::Pipeline;
 use crate::plan::{FaultKind, Plan};
 
 /// The counts end with a node's process or its leadership, so they are also read during faults.
@@ -65,13 +65,6 @@ fn is_explained(pipeline: &Pipeline, dropped: &DroppedMessages) -> bool {
     let name = dropped.name.as_str();
     let stage = pipeline.stages().find(|(queue, _)| queue.name() == name);
     match dropped.reason {
-        // The exclusive queue of a shovel from an exchange ends with its node.
-        RemovalReason::QueueUnreachable => {
-            pipeline.publishing == Publishing::Close
-                && pipeline.shovels_exchange()
-                && dropped.vhost.as_str() == pipeline.stages[0].site.vhost()
-                && stage.is_none()
-        }
         RemovalReason::DeadLetterRefused | RemovalReason::DeadLetterUnroutable => {
             stage.is_some_and(|(_, stage)| stage.overflows_dead_letters())
         }
