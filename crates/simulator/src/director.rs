@@ -38,6 +38,8 @@ const LINK_RETRY_TIME: Duration = Duration::from_secs(6);
 const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(5);
 /// What a member must gain in each timeout, unless it halves its lag. Journal files of 16 KiB limit it to about twice that.
 const CATCH_UP_MESSAGES_MIN: usize = 1_000;
+/// How long a member may take to catch up, however steadily it gains.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// A state that was not reached, with the rule that demands it.
@@ -187,18 +189,15 @@ fn wait_for_backlog(
     wait_while_progressing(RETRY_TIMEOUT, cluster, condition, finished, grows)
 }
 
-/// Waits for as long as a member catches up. One with small journal files can be slower than the load.
+/// Waits while a member catches up, for at most [`CATCH_UP_TIME_MAX`]. One with small journal files can be
+/// slower than the load.
 fn wait_for_members(
     cluster: &mut Cluster,
     condition: impl Fn(&Cluster) -> Result<(), Unmet>,
 ) -> Result<(), Unmet> {
-    wait_while_progressing(
-        TIMEOUT,
-        cluster,
-        condition,
-        lagging_messages,
-        is_catching_up,
-    )
+    let end = now() + CATCH_UP_TIME_MAX;
+    let may_go_on = |before, after| now() < end && is_catching_up(before, after);
+    wait_while_progressing(TIMEOUT, cluster, condition, lagging_messages, may_go_on)
 }
 
 /// Returns whether a lag that remains has halved, or shrunk at the least steady rate.
