@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker::admin::DroppedMessages;
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::queue::{MessageBalance, RemovalReason};
 
 use crate::environment::scheduler::current_node;
 use crate::history::{self, Check};
-use crate::pipeline::Pipeline;
 use crate::plan::{FaultKind, Plan};
+use crate::queues::is_giving_way;
 
 /// The counts end with a node's process or its leadership, so they are also read during faults.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,8 +46,11 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
     if plan.fault_kinds.contains(&FaultKind::FullDisk) {
         drops.retain(|dropped| !is_given_up(dropped.reason));
     }
-    if let Some(pipeline) = &plan.pipeline {
-        drops.retain(|dropped| !is_explained(pipeline, dropped));
+    // `Check::Removal` judges each dead letter that gives way.
+    if may_lack_space(plan) {
+        drops.retain(|own| {
+            !is_giving_way(own.name.as_str() == DEFAULT_DEAD_LETTER_QUEUE, own.reason)
+        });
     }
     for (check, text) in judge(&balances, &drops) {
         history::violation(check, format!("on node {}, {text}", current_node()));
@@ -61,19 +65,12 @@ fn is_given_up(reason: RemovalReason) -> bool {
     )
 }
 
-fn is_explained(pipeline: &Pipeline, dropped: &DroppedMessages) -> bool {
-    let name = dropped.name.as_str();
-    let stage = pipeline.stages().find(|(queue, _)| queue.name() == name);
-    match dropped.reason {
-        RemovalReason::DeadLetterRefused | RemovalReason::DeadLetterUnroutable => {
-            stage.is_some_and(|(_, stage)| stage.overflows_dead_letters())
-        }
-        _ => false,
-    }
+fn may_lack_space(plan: &Plan) -> bool {
+    let mut kinds = plan.fault_kinds.iter();
+    kinds.any(|kind| matches!(kind, FaultKind::FullDisk | FaultKind::Alarm))
 }
 
-/// No plan explains these drops: every dead letter has a target, a damaged message has a replica, and
-/// no run fills the default dead-letter queue.
+/// No plan explains these drops: every dead letter has a place or waits, and a damaged message has a replica.
 fn judge(balances: &[(&str, MessageBalance)], drops: &[DroppedMessages]) -> Vec<(Check, String)> {
     let mut violations = Vec::new();
     for (name, balance) in balances.iter().filter(|(_, own)| !own.is_balanced()) {

@@ -4,6 +4,7 @@
 mod alarms;
 mod availability;
 mod conservation;
+mod dead_letters;
 mod deliveries;
 mod epochs;
 mod first_flags;
@@ -110,10 +111,12 @@ pub(crate) struct Verdict {
     pub(crate) attributions: Vec<String>,
 }
 
-/// Returns a message that a cut-off home has kept, and that has not passed through the default
-/// dead-letter queue yet. It may be in a file, where a look at the queues does not find it.
-pub(crate) fn pending_unleased(records: &[Record], group_size: usize) -> Option<MessageId> {
-    removals::pending_unleased(&Timeline::of(records, group_size))
+/// Returns a message that was saved from the deletion of its queue, and that has not passed through the
+/// default dead-letter queue yet. It may be in a file, where a look at the queues does not find it.
+pub(crate) fn pending_from_deleted(records: &[Record], setup: Setup<'_>) -> Option<MessageId> {
+    let timeline = Timeline::of(records, setup.group_size);
+    removals::pending_unleased(&timeline)
+        .or_else(|| dead_letters::pending_from_deleted(&timeline, setup.pipeline))
 }
 
 /// Returns whether a message without a confirm must still arrive somewhere.

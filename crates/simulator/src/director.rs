@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use self::contents::{compare_members, compare_streams, is_pipeline_empty, lagging_messages};
 use self::health::{has_new_message, health, is_source_read};
-use crate::checks::{Setup, has_pending_plain, pending_unleased};
+use crate::checks::{Setup, has_pending_plain, pending_from_deleted};
 use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
@@ -98,7 +98,7 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
 fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
     wait_for(cluster, |_| {
-        let pending = history::read(|records| pending_unleased(records, plan.group_size));
+        let pending = history::read(|records| pending_from_deleted(records, Setup::of(&plan)));
         pending.map_or(Ok(()), |message| {
             let text = format!("m{message} of a deleted queue has not arrived as a dead letter");
             Err((Check::Lost, text))

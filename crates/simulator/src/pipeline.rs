@@ -180,11 +180,9 @@ impl Stage {
             || self.entrance == Entrance::RejectingSibling
     }
 
-    /// Returns whether its length limit also bounds its pending dead letters: "beyond that, a message
-    /// that the length limit removes is published once, and dropped if no target accepts it"
-    /// (`docs/reference/quorum-queues.md`).
-    pub(crate) fn overflows_dead_letters(&self) -> bool {
-        self.has(Setting::DropHead) && self.hop.is_some_and(Hop::dead_letters)
+    /// Like [`Queue::has_spare_dead_letters`].
+    pub(crate) fn has_spare_dead_letters(&self) -> bool {
+        self.has(Setting::AtMostOnce)
     }
 
     /// Returns whether this setting drops messages here, and does not dead-letter them.
@@ -252,11 +250,6 @@ impl Pipeline {
 
     pub(crate) fn has_setting(&self, setting: Setting) -> bool {
         self.stages.iter().any(|stage| stage.has(setting))
-    }
-
-    /// Returns whether a shovel reads the first stage, and that is an exchange.
-    pub(crate) fn shovels_exchange(&self) -> bool {
-        (self.stages[0].kind, self.stages[0].hop) == (StageKind::Exchange, Some(Hop::Shovel))
     }
 
     /// Returns whether something else than flow control can refuse what is published to this stage.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use broker_core::queue::RemovalReason;
 
 /// The virtual host of the queues outside the pipeline.
 pub(crate) const VHOST: &str = "/";
@@ -52,6 +53,15 @@ pub(crate) const MAX_UNACKED: usize = 3;
 /// Returns how long after its publish a scheduled message is due.
 pub(crate) fn scheduled_delay(message: u64) -> Duration {
     Duration::from_millis([0, 300, 1_000, 4_000][message as usize % 4])
+}
+
+/// Returns whether a removal drops a dead letter for want of a place.
+pub(crate) fn is_giving_way(is_in_default_queue: bool, reason: RemovalReason) -> bool {
+    use RemovalReason::{DeadLetterCycle, DeadLetterRefused, DeadLetterUnroutable, MaxLength};
+    matches!(
+        reason,
+        DeadLetterCycle | DeadLetterRefused | DeadLetterUnroutable
+    ) || is_in_default_queue && reason == MaxLength
 }
 
 /// The `x-expires` of [`Queue::Expiring`].
@@ -295,6 +305,12 @@ impl Queue {
             Self::NoExchange | Self::Unroutable => Some(Self::DefaultDeadLetters),
             _ => None,
         }
+    }
+
+    /// Returns whether AMQP would drop those of its dead letters that no route takes. They may give way,
+    /// unless they have exceeded the delivery limit.
+    pub(crate) fn has_spare_dead_letters(self) -> bool {
+        matches!(self, Self::Unroutable | Self::DelayStore(_))
     }
 
     pub(crate) fn is_dead_letter_target(self) -> bool {

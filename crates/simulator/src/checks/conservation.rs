@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
+use super::dead_letters::{has_ended_with_queue, has_given_way};
 use super::plain::has_second_copy;
 use super::removals::Subject;
-use super::restarts::{may_interrupt_hop, may_repeat};
+use super::restarts::may_repeat;
 use super::timeline::{Entry, NEVER, Timeline};
 use super::{Violation, wait_counts};
 use crate::history::{Check, CopyStep, Step};
-use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, Stage, StageKind};
+use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, StageKind};
 use crate::queues::{Queue, scheduled_delay};
 
 /// Clocks are read in whole milliseconds, once for each delay.
@@ -30,7 +31,7 @@ enum Fate {
     NotAccepted,
     /// A TTL, a length limit or a purge has dropped it, and a broker must have counted that.
     Dropped,
-    /// It was deleted with its queue, or lost as an at-most-once dead letter.
+    /// It was deleted with its queue, had no route, or has given way as a spare dead letter.
     Uncounted,
     Lost,
 }
@@ -43,7 +44,7 @@ pub(super) fn check(
 ) {
     let mut fates = Vec::new();
     for entries in timeline.in_pipeline.values() {
-        let Some(published) = check_origin(timeline, pipeline, entries, violations) else {
+        let Some(published) = check_origin(pipeline, entries, violations) else {
             continue;
         };
         let message = Message {
@@ -67,18 +68,13 @@ pub(super) fn check(
 
 /// Returns the publish of a message, and reports a delivery or a return that it does not explain.
 fn check_origin<'a>(
-    timeline: &Timeline,
     pipeline: &Pipeline,
     entries: &'a [Entry],
     violations: &mut Vec<Violation>,
 ) -> Option<&'a Entry> {
     let published = entries.iter().find(|own| own.step == Step::Published);
     let redeclares = |own: &Action| matches!(own, Action::Redeclare | Action::RedeclareExchange);
-    let may_lack_route = || {
-        pipeline.actions.iter().any(redeclares)
-            || pipeline.shovels_exchange()
-                && may_interrupt_hop(timeline, Queue::Stage(0), entries[0].at..NEVER)
-    };
+    let may_lack_route = pipeline.actions.iter().any(redeclares);
     for entry in entries {
         let (check, text) = match entry.step {
             Step::Delivered { .. } if published.is_none_or(|own| own.at > entry.at) => {
@@ -88,7 +84,7 @@ fn check_origin<'a>(
                     (Check::Invented, "was never published")
                 }
             }
-            Step::Returned if !may_lack_route() => {
+            Step::Returned if !may_lack_route => {
                 (Check::Topology, "was returned although it had a route")
             }
             _ => continue,
@@ -183,23 +179,16 @@ impl Message<'_> {
 
     /// Returns what explains that the message is gone.
     fn excuse(&self) -> Option<Fate> {
+        if self.copies().any(|copy| has_given_way(&copy)) {
+            return Some(Fate::Uncounted);
+        }
         if self.copies().any(|copy| copy.is_dropped()) {
             return Some(Fate::Dropped);
         }
-        let is_deleted = self.copies().any(|copy| copy.is_deleted_with_queue());
-        (is_deleted || self.has_overflowed() || self.had_no_route()).then_some(Fate::Uncounted)
-    }
-
-    /// Returns whether a length limit has made it a dead letter that may be published only once.
-    fn has_overflowed(&self) -> bool {
-        self.copies().any(|Subject { copy, .. }| {
-            let stage = self.pipeline.stage(copy.queue.queue);
-            stage.is_some_and(Stage::overflows_dead_letters)
-                && copy
-                    .steps
-                    .iter()
-                    .any(|seen| seen.step == CopyStep::Died(RemovalReason::MaxLength))
-        })
+        let is_deleted = self
+            .copies()
+            .any(|copy| has_ended_with_queue(self.timeline, &copy));
+        (is_deleted || self.had_no_route()).then_some(Fate::Uncounted)
     }
 
     /// Returns whether it passed the last exchange while the last stage was not bound. Its sender is
@@ -225,7 +214,7 @@ impl Message<'_> {
         let last = self.pipeline.last().0;
         self.copies()
             .any(|source| last.follows(source.copy.queue.queue) && source.is_dropped())
-            || self.has_overflowed()
+            || self.copies().any(|copy| has_given_way(&copy))
             || self
                 .find(Step::Acked, Queue::is_default_dead_letter_queue)
                 .is_some()
@@ -318,10 +307,9 @@ fn check_counts(
         ),
         (RemovalReason::Discarded, false),
     ] {
-        let others = timeline
-            .queues
-            .copies()
-            .filter(|copy| copy.queue.queue.is_purged());
+        let others = timeline.queues.copies().filter(|copy| {
+            copy.queue.queue.is_purged() || copy.queue.queue.is_default_dead_letter_queue()
+        });
         let others = others
             .flat_map(|copy| &copy.steps)
             .filter(|seen| seen.step == CopyStep::Removed(reason));

@@ -1,6 +1,7 @@
 //! The rules that tie the fate of one message to its publish.
 
 use super::Violation;
+use super::dead_letters::{has_ended_with_queue, has_given_way};
 use super::plain::may_be_given_up;
 use super::removals::Subject;
 use super::timeline::{Entry, Timeline};
@@ -140,6 +141,8 @@ fn is_missing(timeline: &Timeline, published: &Entry, entries: &[Entry]) -> bool
     let copies = timeline.queues.copies_of(published.message).iter();
     let is_removed = copies
         .map(|copy| Subject::new(timeline, None, copy))
-        .any(|copy| copy.is_dropped() || copy.is_deleted_with_queue());
+        .any(|copy| {
+            copy.is_dropped() || has_given_way(&copy) || has_ended_with_queue(timeline, &copy)
+        });
     !(is_received || is_removed || published.queue.is_stream())
 }

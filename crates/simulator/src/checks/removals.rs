@@ -10,10 +10,11 @@ use broker_core::queue::RemovalReason;
 
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
+use super::dead_letters::judge_giving_way;
 use super::timeline::{Entry, MessageCopy, NEVER, Observation, Timeline};
 use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::pipeline::{DELAY, Hop, Pipeline, Setting, Stage, StageKind};
-use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, Queue};
+use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, Queue, is_giving_way};
 
 /// The removal of a copy that has lasted.
 #[derive(Clone, Copy)]
@@ -28,6 +29,7 @@ pub(super) struct FinalRemoval {
 #[derive(Clone, Copy)]
 pub(super) struct Subject<'a> {
     timeline: &'a Timeline,
+    pipeline: Option<&'a Pipeline>,
     stage: Option<&'a Stage>,
     pub(super) copy: &'a MessageCopy,
 }
@@ -117,6 +119,7 @@ impl<'a> Subject<'a> {
         let stage = pipeline.and_then(|pipeline| pipeline.stage(copy.queue.queue));
         Self {
             timeline,
+            pipeline,
             stage,
             copy,
         }
@@ -124,6 +127,10 @@ impl<'a> Subject<'a> {
 
     fn queue(&self) -> Queue {
         self.copy.queue.queue
+    }
+
+    pub(super) fn stage(&self) -> Option<&'a Stage> {
+        self.stage
     }
 
     fn has(&self, setting: Setting) -> bool {
@@ -299,6 +306,9 @@ impl<'a> Subject<'a> {
                 .any(|seen| matches!(seen.step, CopyStep::Died(_)))
         };
         match reason {
+            _ if is_giving_way(self.queue().is_default_dead_letter_queue(), reason) => {
+                judge_giving_way(self.timeline, self.pipeline, self.copy.message, at)
+            }
             // A confirm without an arrival is reported with the fate of the message.
             RemovalReason::Acked
                 if self
@@ -350,9 +360,7 @@ impl<'a> Subject<'a> {
             }
             // Without a death, `judge_unleased` applies.
             RemovalReason::DefaultDeadLetterQueue => Ok(()),
-            RemovalReason::DeadLettered
-            | RemovalReason::DeadLetterRefused
-            | RemovalReason::DeadLetterUnroutable => require(has_died(), "it had not died"),
+            RemovalReason::DeadLettered => require(has_died(), "it had not died"),
             RemovalReason::Purged => Ok(()),
             _ => Err("no workload asks for that"),
         }

@@ -1,5 +1,6 @@
 //! Each rule notices a history that breaks it, and accepts the nearest one that does not.
 
+mod dead_letters;
 mod pipelines;
 mod plain;
 mod removals;

@@ -235,13 +235,23 @@ fn a_link_gets_near_a_delivery_limit_only_by_a_recent_fault_of_its_own() {
 }
 
 #[test]
-fn a_shovel_from_an_exchange_misses_no_message_even_if_it_is_interrupted() {
+fn a_shovel_from_an_exchange_misses_nothing_while_it_is_interrupted() {
     let mut from_exchange = pipeline(Hop::Shovel, &[]);
     from_exchange.stages[0].kind = StageKind::Exchange;
     let (source, node) = (Queue::Stage(0), 4);
-    let running = || accepted().then(Event::LinkRuns { source, node });
-    assert_eq!(violated(&from_exchange, &running().fault(4)), [Check::Lost]);
-    assert_eq!(violated(&from_exchange, &running().fault(5)), [Check::Lost]);
+    let running = accepted().then(Event::LinkRuns { source, node });
+    assert_eq!(violated(&from_exchange, &running.fault(4)), [Check::Lost]);
+}
+
+#[test]
+fn a_length_limit_excuses_no_dead_letter() {
+    let limited = pipeline(Hop::Rejection, &[Setting::DropHead]);
+    let first = History::of(Queue::Stage(0)).stored(1);
+    let full = (2..=1 + LENGTH_LIMIT as u64).fold(first, History::stored);
+    let gone = full
+        .copy_step(1, CopyStep::Died(RemovalReason::MaxLength))
+        .removed(1, RemovalReason::DeadLetterRefused);
+    assert!(violated(&limited, &gone).contains(&Check::Removal));
 }
 
 #[test]

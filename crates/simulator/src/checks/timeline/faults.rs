@@ -117,6 +117,12 @@ impl Timeline {
         periods.any(|own| own.nodes == [node] && own.time.contains(&at))
     }
 
+    /// Returns whether the default dead-letter queue or a disk may have been nearly full in this time.
+    pub(in crate::checks) fn may_lack_space(&self, time: Range<Duration>) -> bool {
+        self.full_disks.iter().any(|own| own.overlaps(&time))
+            || self.alarm_times().any(|own| overlap(own, &time))
+    }
+
     pub(in crate::checks) fn has_lost_files(&self, node: u64, time: Range<Duration>) -> bool {
         let mut losses = self.file_losses.iter();
         losses.any(|(at, own)| *own == node && time.contains(at))

@@ -1,0 +1,123 @@
+//! The rule that no dead letter is dropped for want of a place, with its one exception.
+//!
+//! A dead letter is *spare* if AMQP would drop it: it is not at-least-once, has not exceeded a delivery
+//! limit, and the application's own routes do not take it. Only such a one may give way, and only while
+//! space is short.
+
+use std::time::Duration;
+
+use broker_core::queue::RemovalReason;
+
+use super::removals::{Subject, require};
+use super::timeline::{MessageCopy, NEVER, Timeline};
+use crate::history::{Answer, CopyStep, MessageId, NOTICE_TIME, Request, Step};
+use crate::pipeline::{Pipeline, StageKind};
+use crate::queues::{Queue, is_giving_way};
+
+/// How long a healthy cluster may take to commit a death.
+const COMMITTED_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns why a message was not allowed to give way at this time.
+pub(super) fn judge_giving_way(
+    timeline: &Timeline,
+    pipeline: Option<&Pipeline>,
+    message: MessageId,
+    at: Duration,
+) -> Result<(), &'static str> {
+    let is_spare = |copy: &MessageCopy| {
+        let queue = copy.queue.queue;
+        let stage = pipeline.and_then(|own| own.stage(queue));
+        let mut steps = copy.steps.iter().filter(|seen| seen.at <= at);
+        stage.map_or(queue.has_spare_dead_letters(), |own| {
+            own.has_spare_dead_letters()
+        }) && steps.any(
+            |seen| matches!(seen.step, CopyStep::Died(why) if why != RemovalReason::DeliveryLimit),
+        )
+    };
+    require(
+        timeline.queues.copies_of(message).iter().any(is_spare),
+        "it was no dead letter that may give way",
+    )?;
+    require(
+        timeline.may_lack_space(at.saturating_sub(NOTICE_TIME)..at),
+        "there was space for it",
+    )
+}
+
+/// Returns whether the copy was dropped to make room. [`judge_giving_way`] judges that.
+pub(super) fn has_given_way(subject: &Subject<'_>) -> bool {
+    let is_default = subject.copy.queue.queue.is_default_dead_letter_queue();
+    let removal = subject.final_removal();
+    removal.is_some_and(|last| is_giving_way(is_default, last.reason))
+}
+
+/// Returns whether the deletion of its queue explains that the copy is gone. It does not for a dead letter.
+pub(super) fn has_ended_with_queue(timeline: &Timeline, subject: &Subject<'_>) -> bool {
+    subject.is_deleted_with_queue() && !was_dead_before_deletion(timeline, subject)
+}
+
+/// Returns whether the copy had died before anybody asked for its queue's deletion, and no fault can have
+/// undone that.
+fn was_dead_before_deletion(timeline: &Timeline, subject: &Subject<'_>) -> bool {
+    let (copy, queue) = (subject.copy, subject.copy.queue.queue);
+    let Some(lifetime) = timeline.queues.lifetimes.get(&copy.queue) else {
+        return false;
+    };
+    let requests = timeline.queues.requests.iter().filter(|own| {
+        own.queue.queue == queue
+            && own.kind != Request::Purge
+            && own.answer != Some(Answer::Refused)
+            && own.time.end > lifetime.start
+    });
+    let requested_at = requests.fold(lifetime.end, |at, own| at.min(own.time.start));
+    // A classic queue need not store a death, because it still has the message after a crash.
+    let is_classic = subject
+        .stage()
+        .map_or(queue.is_classic(), |own| own.kind == StageKind::Classic);
+    let has_lasted = |died_at: Duration| {
+        let safe_at = if is_classic {
+            lifetime.end
+        } else {
+            died_at + COMMITTED_AFTER
+        };
+        copy.dispatches().all(|seen| seen.at < died_at)
+            && !timeline.has_failover(queue, died_at..safe_at)
+            && timeline.faults_during(died_at..safe_at) == 0
+    };
+    // A death is reported again whenever the message is read from disk.
+    let mut deaths = copy
+        .steps
+        .iter()
+        .filter(|seen| matches!(seen.step, CopyStep::Died(_)));
+    !queue.is_temporary() && deaths.any(|seen| seen.at < requested_at && has_lasted(seen.at))
+}
+
+/// Returns a dead letter of a deleted queue that has not reached a consumer yet, and must do so.
+pub(super) fn pending_from_deleted(
+    timeline: &Timeline,
+    pipeline: Option<&Pipeline>,
+) -> Option<MessageId> {
+    let subject = |copy| Subject::new(timeline, pipeline, copy);
+    let is_saved = |own: &Subject<'_>| match own.final_removal() {
+        Some(last) => last.reason == RemovalReason::DefaultDeadLetterQueue,
+        None => was_dead_before_deletion(timeline, own),
+    };
+    let has_left = |message| {
+        let (mut steps, copies) = (
+            timeline.steps_of(message).iter(),
+            timeline.queues.copies_of(message),
+        );
+        steps.any(|own| own.step == Step::Acked)
+            || copies
+                .iter()
+                .map(subject)
+                .any(|own| own.is_dropped() || has_given_way(&own))
+    };
+    let mut copies = timeline.queues.copies();
+    let pending = copies.find(|copy| {
+        timeline.queues.deleted_at(copy.queue) < NEVER
+            && is_saved(&subject(*copy))
+            && !has_left(copy.message)
+    });
+    pending.map(|copy| copy.message)
+}
