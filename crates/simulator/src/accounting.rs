@@ -67,7 +67,8 @@ fn is_given_up(reason: RemovalReason) -> bool {
 
 fn may_lack_space(plan: &Plan) -> bool {
     let mut kinds = plan.fault_kinds.iter();
-    kinds.any(|kind| matches!(kind, FaultKind::FullDisk | FaultKind::Alarm))
+    plan.default_queue_bytes.is_some()
+        || kinds.any(|kind| matches!(kind, FaultKind::FullDisk | FaultKind::Alarm))
 }
 
 /// No plan explains these drops: every dead letter has a place or waits, and a damaged message has a replica.

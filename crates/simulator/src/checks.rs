@@ -184,6 +184,7 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
     queues::check(&timeline, &mut violations);
     work_queues::check(&timeline, &mut violations);
     streams::check(records, &timeline, &mut violations);
+    dead_letters::check_blocks(&timeline, is_drained, &mut violations);
     overload::check(records, &mut violations);
     epochs::check(records, &mut violations);
     let longest_stall = availability::check(records, &timeline, &mut violations);

@@ -25,14 +25,13 @@ use broker_core::Refusal;
 pub(crate) use self::backup::Archive;
 use self::connection::Connection;
 pub(crate) use self::connection::message_of;
-pub(crate) use self::topology::set_up;
+pub(crate) use self::topology::{open_routes, set_up};
 use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;
 use crate::history;
 use crate::pipeline::{Hop, Pipeline, Publishing, Site};
-use crate::plan::Plan;
-use crate::queues::Queue;
-use crate::queues::VHOST;
+use crate::plan::{Plan, Scenario};
+use crate::queues::{Cause, Queue, VHOST};
 
 const RECONNECT_AFTER_ERROR: Duration = Duration::from_millis(300);
 /// The longest average time between two bursts of a publisher once the faults are over.
@@ -112,7 +111,7 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
             (Queue::Work, 1) | (Queue::Fetched, _) => Role::Poller(queue),
             _ => Role::Consumer(queue),
         }));
-        roles.extend(queue.is_purged().then_some(Role::Purger(queue)));
+        roles.extend(queue.is_redeclared().then_some(Role::Purger(queue)));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
         roles.extend((queue == Queue::Scheduled).then_some(Role::Discarder));
     }
@@ -246,6 +245,12 @@ impl Workload {
 
     /// Returns whether the client must not be connected now.
     pub(crate) fn is_away(&self, role: Role) -> bool {
+        if let (Some(Scenario::DeadLetters), Role::Consumer(queue)) = (self.plan.scenario, role) {
+            let fills_up = queue.is_dead_letter_target()
+                || queue.has_cause(Cause::Ttl)
+                || queue.has_cause(Cause::LengthLimit);
+            return fills_up && !self.state.with(|state| state.is_healed);
+        }
         let last = self.plan.pipeline.as_ref().map(|own| own.last().0);
         last.is_some_and(|last| role == Role::Consumer(last))
             && self.state.with(|state| state.consumer_absences > 0)

@@ -15,7 +15,7 @@ use crate::environment::shared::Shared;
 use crate::history::{Event, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan, Scenario};
-use crate::queues::{JOB_QUEUES, KEYED_QUEUES, REMOVAL_QUEUES, WORK_QUEUES};
+use crate::queues::{Cause, JOB_QUEUES, KEYED_QUEUES, Obstacle, REMOVAL_QUEUES, WORK_QUEUES};
 
 /// The rare branches, each with a part of the message that the broker logs there.
 const BRANCHES: &[(&str, &str)] = &[
@@ -123,6 +123,7 @@ pub(crate) fn all() -> BTreeSet<String> {
     all.extend(names::<Site>("site").chain(names::<StageKind>("stage")));
     all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
     all.extend(names::<Publishing>("publishing").chain(names::<Scenario>("scenario")));
+    all.extend(names::<Cause>("cause").chain(names::<Obstacle>("obstacle")));
     let queues = WORK_QUEUES
         .iter()
         .chain(&REMOVAL_QUEUES)
@@ -152,6 +153,10 @@ pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
             .iter()
             .map(|queue| format!("queue:{}", queue.name())),
     );
+    for source in plan.queues.iter().filter_map(|queue| queue.source()) {
+        reached.insert(name("cause", &source.cause));
+        reached.extend(source.obstacle.iter().map(|own| name("obstacle", own)));
+    }
     reached.insert(format!("nodes:{}", plan.machines));
     reached.extend((plan.machines > 1).then(|| format!("group-size:{}", plan.group_size)));
     if let Some(pipeline) = &plan.pipeline {

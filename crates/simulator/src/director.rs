@@ -16,6 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::Refusal;
+
 use self::contents::{compare_members, compare_streams, is_pipeline_empty, lagging_messages};
 use self::health::{has_new_message, health, is_source_read};
 use crate::checks::{Setup, has_pending_plain, pending_from_deleted};
@@ -24,6 +26,7 @@ use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
 use crate::history::{self, Check, Event, Step};
+use crate::node::Task;
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
 use crate::plan::{Course, Finale, Machine, Plan, REMOTE, Scenario};
 use crate::queues::Queue;
@@ -48,6 +51,9 @@ type Unmet = (Check, String);
 /// Runs the plan. Returns whether it came to the end, with all queues empty.
 pub(crate) fn run(plan: Arc<Plan>) -> bool {
     let cluster = &mut Cluster::new(Arc::clone(&plan));
+    if plan.default_queue_bytes.is_some() {
+        history::record(Event::SmallDefaultQueue);
+    }
     let ended = match &plan.course {
         Course::Random => run_phases(cluster),
         Course::Aimed(run) => aimed::run(cluster, run),
@@ -105,6 +111,9 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
         })
     })?;
     let is_empty = |cluster: &Cluster| compare_members(cluster, |queue| queue != Queue::Backlog);
+    if drain_timeout(&plan) > TIMEOUT {
+        wait_up_to(drain_timeout(&plan), cluster, is_empty)?;
+    }
     wait_for_members(cluster, is_empty)?;
     // A look at the queues misses a message that is parked, or in a file. The checks report one that
     // never arrives.
@@ -290,22 +299,52 @@ fn has_shovel_position(cluster: &Cluster) -> Result<(), Unmet> {
 fn declare(cluster: &mut Cluster, machine: Machine) -> Result<(), Unmet> {
     let workload = Arc::clone(&cluster.workload);
     let node = cluster.machine(machine);
-    let mut task = node.spawn(|broker| async move { clients::set_up(&broker, &workload).await });
+    let task = node.spawn(|broker| async move { clients::set_up(&broker, &workload).await });
+    wait_for_task(cluster, task, "declare the queues")
+}
+
+fn wait_for_task(
+    cluster: &mut Cluster,
+    mut task: Option<Task<Result<(), Refusal>>>,
+    purpose: &str,
+) -> Result<(), Unmet> {
     let result = wait_for(cluster, |_| {
         let result = task.as_mut().and_then(|task| task.take_result());
-        result.ok_or_else(|| not_live("the queues are not declared".to_owned()))
+        result.ok_or_else(|| not_live(format!("the request to {purpose} has no answer")))
     })?;
-    result.map_err(|refusal| not_live(format!("failed to declare the queues: {refusal}")))
+    result.map_err(|refusal| not_live(format!("failed to {purpose}: {refusal}")))
+}
+
+/// Gives the dead letters of all sources a target. The consumers that come back free the other places.
+fn open_routes(cluster: &mut Cluster) -> Result<(), Unmet> {
+    if cluster.plan.obstacles().is_empty() {
+        return Ok(());
+    }
+    let workload = Arc::clone(&cluster.workload);
+    let node = &cluster.nodes[rand::random_range(0..cluster.nodes.len())];
+    let task = node.spawn(|broker| async move { clients::open_routes(&broker, &workload).await });
+    wait_for_task(cluster, task, "route the dead letters")
+}
+
+/// Returns how long the queues may hold messages once their routes are open. A dead letter that a full
+/// target refuses at just that time waits for its next retry.
+fn drain_timeout(plan: &Plan) -> Duration {
+    if plan.queues.contains(&Queue::FullTarget) {
+        RETRY_TIMEOUT
+    } else {
+        TIMEOUT
+    }
 }
 
 /// Waits until every queue has confirmed a new message, and then until all publishes are answered.
 fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     let healed_at = now();
     cluster.workload.set_healed();
+    open_routes(cluster)?;
     if cluster.plan.finale == Finale::RestoreAll {
         wait_for_backup(cluster)?;
     }
-    wait_for(cluster, |cluster| {
+    wait_up_to(drain_timeout(&cluster.plan), cluster, |cluster| {
         let mut queues = cluster
             .plan
             .queues

@@ -66,6 +66,8 @@ pub(crate) enum Check {
     JobResult,
     /// A worker's retry enters the full queue that it consumes from
     RetryWait,
+    /// Dead letters block only the publishers of their own queue, and only if they must be kept
+    DeadLetterBlock,
     /// An alarm alone causes no nack, close or drop
     Alarm,
     /// The absence of a classic queue's node closes no publisher
@@ -397,6 +399,8 @@ pub(crate) enum Event {
     Ended(u64),
     /// The publishers begin to offer more than the disks take.
     Overloaded,
+    /// The default dead-letter queues are so small that the run can fill them.
+    SmallDefaultQueue,
     /// The cluster is healthy.
     Recovered,
     /// What a stream holds in the end, as offsets with their messages.
@@ -520,6 +524,7 @@ impl fmt::Display for Record {
             }
             Event::Sent(frames) => write!(f, "the nodes have sent {}", frames.join(" ")),
             Event::Note(text) => f.write_str(text),
+            Event::SmallDefaultQueue => f.write_str("the default dead-letter queue is small"),
             Event::Overloaded => f.write_str("the overload begins"),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
         }

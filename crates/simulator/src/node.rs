@@ -176,6 +176,9 @@ impl Node {
         if self.plan.is_scrubbed() {
             options.scrub_interval = Some(std::time::Duration::from_secs(2));
         }
+        if let Some(bytes) = self.plan.default_queue_bytes {
+            options.defaults.default_dead_letter_queues.max_bytes = bytes;
+        }
         options.flow.resident_bytes = || Some(RESIDENT_BYTES);
         // Small enough for parked messages to spill.
         options.flow.bounds.memory_bytes = 4 << 10;

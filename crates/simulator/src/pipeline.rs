@@ -11,10 +11,10 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 pub(crate) use self::declarations::{
-    CONSUMER_TIMEOUT, DELAY, EXPIRES, HOLD_TIMEOUT, LINK_PASSWORD, link_name, map_of,
+    CONSUMER_TIMEOUT, EXPIRES, HOLD_TIMEOUT, LINK_PASSWORD, link_name, map_of,
 };
 use crate::queues::Queue;
-pub(crate) use crate::queues::Site;
+pub(crate) use crate::queues::{DELAY, Site};
 
 /// The number of the standalone node that stands for another broker.
 pub(crate) const REMOTE_NODE: u64 = 100;

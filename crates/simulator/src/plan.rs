@@ -5,6 +5,7 @@
 pub(crate) mod aimed;
 mod choices;
 mod course;
+mod dead_letters;
 mod episodes;
 mod fault;
 pub(crate) mod operations;
@@ -31,7 +32,7 @@ pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Targ
 pub(crate) use self::scenarios::Scenario;
 use crate::environment::scheduler::Jitter;
 use crate::pipeline::Pipeline;
-use crate::queues::{KEYED_QUEUES, Queue, REMOVAL_QUEUES};
+use crate::queues::{KEYED_QUEUES, Obstacle, Queue, REMOVAL_QUEUES};
 
 /// A cluster needs this many groups to reserve one for queues of another size.
 const GROUPS_FOR_OTHER_SIZES: u32 = 5;
@@ -99,6 +100,8 @@ pub(crate) struct Plan {
     /// The average time between two bursts of a publisher.
     pub(crate) publish_interval: Duration,
     pub(crate) queues: Vec<Queue>,
+    /// The size limit of a default dead-letter queue, if it is so small that the run can reach it.
+    pub(crate) default_queue_bytes: Option<u64>,
     pub(crate) pipeline: Option<Pipeline>,
     pub(crate) episodes: Vec<Episode>,
     /// The kinds of the episodes' faults.
@@ -126,6 +129,12 @@ impl fmt::Display for Plan {
             queues.join(", ")
         )?;
         write!(f, "; faults {:?}", self.fault_kinds)?;
+        for source in self.queues.iter().filter_map(|queue| queue.source()) {
+            write!(f, "; {source:?}")?;
+        }
+        if let Some(bytes) = self.default_queue_bytes {
+            write!(f, "; default dead-letter queue of {bytes} bytes")?;
+        }
         if let Some(scenario) = self.scenario {
             write!(f, "; scenario {scenario:?}")?;
         }
@@ -237,6 +246,7 @@ impl Plan {
                 _ => choices.millis(150..400).max(interval_min),
             },
             queues: choose_queues(choices, may_lose_data, pipeline.is_some()),
+            default_queue_bytes: None,
             pipeline,
             episodes,
             fault_kinds,
@@ -275,11 +285,20 @@ impl Plan {
         if choices.chance(SICK_MINORITY_SHARE) {
             return script::sick_minority::plan(choices);
         }
+        dead_letters::apply(&mut plan, choices, may_lose_data);
         plan
     }
 
     pub(crate) fn settings_of(&self, node: u64) -> NodeSettings {
         self.node_settings[node as usize % self.node_settings.len()]
+    }
+
+    /// Returns what keeps the dead letters of its sources from a target.
+    pub(crate) fn obstacles(&self) -> BTreeSet<Obstacle> {
+        let queues = self.queues.iter();
+        queues
+            .filter_map(|queue| queue.source()?.obstacle)
+            .collect()
     }
 
     pub(crate) fn takes_backups(&self) -> bool {

@@ -1,10 +1,14 @@
 //! The queues of a run. Each stands for one workload, and a seed uses some of them.
 
+mod sources;
+
 use std::time::Duration;
 
 use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::queue::RemovalReason;
+
+pub(crate) use self::sources::{Cause, Obstacle, SOURCES_MAX, Source};
 
 /// The virtual host of the queues outside the pipeline.
 pub(crate) const VHOST: &str = "/";
@@ -67,6 +71,9 @@ pub(crate) fn is_giving_way(is_in_default_queue: bool, reason: RemovalReason) ->
 /// The `x-expires` of [`Queue::Expiring`].
 pub(crate) const UNUSED_TIME: Duration = Duration::from_secs(2);
 
+/// The delay of a delayed exchange and of a retry, and the short TTLs.
+pub(crate) const DELAY: Duration = Duration::from_millis(400);
+
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The `x-hold-timeout` of [`Queue::Results`].
@@ -88,7 +95,7 @@ pub(crate) enum Queue {
     Classic,
     /// Has a delivery limit, and consumers that often requeue or reject.
     Retries,
-    /// The at-least-once dead-letter target of `Retries`.
+    /// The at-least-once dead-letter target of `Retries`, and in the end the target of each `Source`.
     DeadLetters,
     /// Has a delivery limit, no dead-letter exchange, and consumers that often requeue.
     NoExchange,
@@ -96,6 +103,10 @@ pub(crate) enum Queue {
     Unroutable,
     /// The default dead-letter queue, which the broker creates on first use.
     DefaultDeadLetters,
+    /// Its dead letters have no place until the faults are over.
+    Source(Source),
+    /// A target of those that rejects publishes when it is full.
+    FullTarget,
     /// Blocks its publishers when it is full.
     Capacity,
     /// Rejects publishes when it is full.
@@ -208,6 +219,19 @@ impl Queue {
                 | Self::PurgedClassic
                 | Self::Replies
         ) || self.is_temporary()
+            || self.source().is_some_and(|own| own.is_classic)
+    }
+
+    pub(crate) fn source(self) -> Option<Source> {
+        match self {
+            Self::Source(source) => Some(source),
+            _ => None,
+        }
+    }
+
+    /// Returns whether it is a source whose messages die of this cause.
+    pub(crate) fn has_cause(self, cause: Cause) -> bool {
+        self.source().is_some_and(|own| own.cause == cause)
     }
 
     /// Returns whether the broker deletes it when it is unused.
@@ -219,9 +243,14 @@ impl Queue {
         matches!(self, Self::Purged | Self::PurgedClassic)
     }
 
+    /// Returns whether a client deletes it, and declares it again.
+    pub(crate) fn is_redeclared(self) -> bool {
+        self.is_purged() || self.source().is_some_and(|own| own.is_deleted)
+    }
+
     /// Returns whether there are times at which it does not exist.
     pub(crate) fn may_be_absent(self) -> bool {
-        self.is_temporary() || self.is_purged() || self == Self::Replies
+        self.is_temporary() || self.is_redeclared() || self == Self::Replies
     }
 
     /// Returns whether others may delete it while its home is cut off and accepts messages for it.
@@ -311,10 +340,25 @@ impl Queue {
     /// unless they have exceeded the delivery limit.
     pub(crate) fn has_spare_dead_letters(self) -> bool {
         matches!(self, Self::Unroutable | Self::DelayStore(_))
+            || self.source().is_some_and(|own| !own.is_at_least_once)
+    }
+
+    /// Returns the queues in which its dead letters may arrive.
+    pub(crate) fn dead_letter_places(self) -> Vec<Self> {
+        let Some(source) = self.source() else {
+            return Vec::from_iter(self.dead_letter_target());
+        };
+        let mut places = vec![Self::DefaultDeadLetters];
+        places.extend(source.obstacle.map(|_| Self::DeadLetters));
+        places.extend((source.obstacle == Some(Obstacle::FullTarget)).then_some(Self::FullTarget));
+        places
     }
 
     pub(crate) fn is_dead_letter_target(self) -> bool {
-        matches!(self, Self::DeadLetters | Self::DefaultDeadLetters)
+        matches!(
+            self,
+            Self::DeadLetters | Self::DefaultDeadLetters | Self::FullTarget
+        )
     }
 
     /// Returns the arguments of a consumer.
@@ -341,6 +385,8 @@ impl Queue {
             Self::NoExchange => "no-exchange",
             Self::Unroutable => "unroutable",
             Self::DefaultDeadLetters | Self::SiteDeadLetters(_) => DEFAULT_DEAD_LETTER_QUEUE,
+            Self::Source(source) => source.name(),
+            Self::FullTarget => "full-target",
             Self::Capacity => "capacity",
             Self::MaxLength => "max-length",
             Self::Transactions => "transactions",
@@ -384,8 +430,8 @@ impl Queue {
     pub(crate) fn delivery_limit(self) -> Option<u32> {
         match self {
             Self::Retries | Self::NoExchange | Self::Unroutable => Some(DELIVERY_LIMIT),
-            Self::DeadLetters | Self::DefaultDeadLetters | Self::Routed => None,
-            _ if self.is_classic() => None,
+            _ if self.has_cause(Cause::DeliveryLimit) => Some(1),
+            _ if self == Self::Routed || self.is_dead_letter_target() || self.is_classic() => None,
             _ => Some(UNREACHED_DELIVERY_LIMIT),
         }
     }
@@ -408,6 +454,9 @@ impl Queue {
         }
         if self.has_capacity() {
             table.push("x-capacity-messages", Value::I64(LENGTH_LIMIT as i64));
+        }
+        if let Some(source) = self.source() {
+            source.push_arguments(&mut table);
         }
         if self.is_classic() {
             table.push("x-queue-type", "classic");
@@ -441,7 +490,7 @@ impl Queue {
                 let timeout_ms = RESULT_HOLD_TIMEOUT.as_millis() as i64;
                 table.push("x-hold-timeout", Value::I64(timeout_ms));
             }
-            Self::MaxLength => {
+            Self::MaxLength | Self::FullTarget => {
                 table.push("x-max-length", length_limit);
                 table.push("x-overflow", "reject-publish");
             }
@@ -495,9 +544,8 @@ impl Queue {
 
     pub(crate) fn publishers(self) -> usize {
         match self {
-            Self::DeadLetters | Self::DefaultDeadLetters | Self::Results | Self::ClassicResults => {
-                0
-            }
+            Self::Results | Self::ClassicResults => 0,
+            _ if self.is_dead_letter_target() => 0,
             Self::Backlog
             | Self::Capacity
             | Self::MaxLength
@@ -531,6 +579,9 @@ impl Queue {
         use Queue::{Backlog, Reconnects, SingleActive, Work};
         matches!(self, Backlog | Work | Reconnects | SingleActive)
             || self.dead_letter_target().is_some()
+            || self
+                .source()
+                .is_some_and(|own| !(own.is_classic || own.is_deleted || own.may_block()))
             || self.is_stream()
     }
 }

@@ -251,7 +251,9 @@ impl Message<'_> {
 
     fn check_delays(&self, violations: &mut Vec<Violation>) {
         let delays = self.pipeline.stages.iter().map(|stage| {
-            let expires = stage.hop == Some(Hop::Expiry) && !stage.has(Setting::DropHead);
+            let expires = stage.hop == Some(Hop::Expiry)
+                && !stage.has(Setting::DropHead)
+                && !stage.has(Setting::RejectPublishDlx);
             u32::from(expires) + u32::from(stage.entrance == Entrance::DelayedExchange)
         });
         let mut earliest = self.published.at + DELAY * delays.sum();

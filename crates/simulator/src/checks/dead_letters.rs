@@ -8,14 +8,51 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
+use super::Violation;
 use super::removals::{Subject, require};
-use super::timeline::{MessageCopy, NEVER, Timeline};
-use crate::history::{Answer, CopyStep, MessageId, NOTICE_TIME, Request, Step};
+use super::timeline::{Entry, MessageCopy, NEVER, Timeline};
+use crate::history::{Answer, Check, CopyStep, MessageId, NOTICE_TIME, Request, Step};
 use crate::pipeline::{Pipeline, StageKind};
 use crate::queues::{Queue, is_giving_way};
 
 /// How long a healthy cluster may take to commit a death.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
+
+/// Reports the first publish to a source that has waited without a fault, unless dead letters that must be
+/// kept were waiting there. `availability` judges the publishers of the other queues.
+pub(super) fn check_blocks(timeline: &Timeline, is_drained: bool, violations: &mut Vec<Violation>) {
+    let mut publishes = timeline
+        .entries
+        .iter()
+        .filter(|own| is_drained && own.step == Step::Published);
+    let blocked = publishes.find(|own| is_blocked_without_cause(timeline, own));
+    let text = "was not confirmed, although no dead letter of its queue had to wait for a place";
+    violations.extend(blocked.map(|own| Violation::of_message(Check::DeadLetterBlock, own, text)));
+}
+
+fn is_blocked_without_cause(timeline: &Timeline, publish: &Entry) -> bool {
+    let Some(source) = publish.queue.source().filter(|own| !own.is_deleted) else {
+        return false;
+    };
+    let mut steps = timeline.steps_of(publish.message).iter();
+    let confirmed_at = steps
+        .find(|own| own.step == Step::Confirmed)
+        .map_or(NEVER, |own| own.at);
+    let due = publish.at + NOTICE_TIME + timeline.full_journal_time(publish.at..confirmed_at);
+    let time = publish.at.saturating_sub(NOTICE_TIME)..due;
+    let is_pending = |copy: &MessageCopy| {
+        let mut steps = copy.steps.iter();
+        copy.queue.queue == publish.queue
+            && steps.any(|seen| matches!(seen.step, CopyStep::Died(_)) && seen.at < time.end)
+            && copy
+                .removals()
+                .next_back()
+                .is_none_or(|last| last.at > time.start)
+    };
+    due < confirmed_at.min(timeline.connection(publish).ended())
+        && timeline.faults_during(time.clone()) == 0
+        && !(source.may_block() && timeline.queues.copies().any(is_pending))
+}
 
 /// Returns why a message was not allowed to give way at this time.
 pub(super) fn judge_giving_way(

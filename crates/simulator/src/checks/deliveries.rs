@@ -53,6 +53,15 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
         {
             continue;
         }
+        // The deletion of a source does not wait for the outcome of a dead letter that is on its way.
+        if queue.is_default_dead_letter_queue()
+            && entries[0].queue.source().is_some()
+            && timeline
+                .queues
+                .has_deletion(entries[0].queue, next.entry.at)
+        {
+            continue;
+        }
         // Clients cannot tell two copies apart. `plain` judges whether there may be two.
         if timeline.is_resent(next.entry.message)
             || may_repeat_file(timeline, next.entry)
@@ -170,6 +179,10 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
     let is_disturbed = timeline.is_disturbed(previous.entry, from..to);
     let is_explained = match previous.settled.filter(|settled| settled.at < to) {
         Some(settled) if settled.step == Step::Requeued => true,
+        // A classic queue keeps a dead letter until it has a place, and need not store its death.
+        Some(settled) if settled.step == Step::Rejected && settled.queue.is_classic() => {
+            is_disturbed
+        }
         Some(settled) => {
             let deferral = Deferral::of(timeline, previous.entry, settled);
             let committed_at = deferral.until.min(to).saturating_add(COMMITTED_AFTER);

@@ -24,7 +24,7 @@ pub(super) fn check(
     for delivery in entries.iter().filter(is_delivery) {
         match published.filter(|own| own.at < delivery.at) {
             Some(own) if own.queue == delivery.queue => {}
-            Some(own) if own.queue.dead_letter_target() == Some(delivery.queue) => {}
+            Some(own) if own.queue.dead_letter_places().contains(&delivery.queue) => {}
             Some(own)
                 if delivery.queue == Queue::DefaultDeadLetters
                     && (is_kept_as_unleased(timeline, own)

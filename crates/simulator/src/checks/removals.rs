@@ -14,7 +14,7 @@ use super::dead_letters::judge_giving_way;
 use super::timeline::{Entry, MessageCopy, NEVER, Observation, Timeline};
 use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::pipeline::{DELAY, Hop, Pipeline, Setting, Stage, StageKind};
-use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, Queue, is_giving_way};
+use crate::queues::{Cause, GROUP_COUNT, LENGTH_LIMIT, Queue, is_giving_way};
 
 /// The removal of a copy that has lasted.
 #[derive(Clone, Copy)]
@@ -415,6 +415,7 @@ impl<'a> Subject<'a> {
     fn judge_expiry(&self, at: Duration) -> Result<(), &'static str> {
         let has_ttl = self.has(Setting::MessageTtl)
             || self.hop() == Some(Hop::Expiry)
+            || self.queue().has_cause(Cause::Ttl)
             || matches!(self.queue(), Queue::DelayStore(_));
         require(has_ttl, "its queue has no TTL")?;
         let since = self.published_at();
@@ -454,9 +455,11 @@ impl<'a> Subject<'a> {
     }
 
     fn judge_overflow(&self, reason: RemovalReason, at: Duration) -> Result<(), &'static str> {
-        let rejects = matches!(self.queue(), Queue::MaxLength | Queue::Sibling)
-            || self.has(Setting::RejectPublish);
-        let drops = self.has(Setting::DropHead);
+        let rejects = matches!(
+            self.queue(),
+            Queue::MaxLength | Queue::FullTarget | Queue::Sibling
+        ) || self.has(Setting::RejectPublish);
+        let drops = self.has(Setting::DropHead) || self.queue().has_cause(Cause::LengthLimit);
         let has_limit = if reason == RemovalReason::Refused {
             rejects
         } else {

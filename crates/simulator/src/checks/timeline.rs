@@ -116,6 +116,7 @@ pub(super) struct Timeline {
     lease_gaps: Vec<(Duration, u64)>,
     link_delays: Vec<(Duration, Period)>,
     full_disks: Vec<Period>,
+    has_small_default_queue: bool,
     /// The memory and disk alarms, each with the position of its fault in `disturbances`.
     alarms: Vec<(usize, Period)>,
     store_limits: Vec<Period>,
@@ -211,6 +212,7 @@ impl Timeline {
                 }
             }
             Event::EpochEnding(_) => {}
+            Event::SmallDefaultQueue => self.has_small_default_queue = true,
             Event::JournalFull => self.full_journals.push(at),
             Event::LacksLease(node) => self.lease_gaps.push((at, node)),
             Event::LinksDelayed(delay) => self.link_delays.push((delay, period(&[]))),

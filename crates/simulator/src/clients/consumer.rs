@@ -12,7 +12,7 @@ use crate::environment::scheduler::now;
 use crate::history::{self, Event, MessageId, Step};
 use crate::pipeline::Hop;
 use crate::plan::Load;
-use crate::queues::{PREFETCH, Queue, UNUSED_TIME};
+use crate::queues::{Cause, PREFETCH, Queue, UNUSED_TIME};
 
 pub(super) const TAG: &str = "consumer";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ pub(super) async fn consume(
     if queue == Queue::Retried && rand::random() {
         connection.confirm_select().await?;
     }
-    if queue.is_temporary() || queue.is_purged() {
+    if queue.is_temporary() || queue.is_redeclared() {
         // The queue is unused for a while.
         connection.pause(around(UNUSED_TIME / 2)).await?;
         topology::declare(connection, queue).await?;
@@ -159,6 +159,8 @@ async fn settle(
         _ if stage.is_some_and(|own| own.hop == Some(Hop::Rejection)) => Step::Rejected,
         _ if workload.is_finishing() => Step::Acked,
         _ if is_poison => Step::Requeued,
+        _ if queue.has_cause(Cause::DeliveryLimit) && rand::random_bool(0.9) => Step::Requeued,
+        _ if queue.has_cause(Cause::Rejection) && rand::random_bool(0.8) => Step::Rejected,
         // Without a dead-letter exchange, this would ask the broker to drop the message.
         Queue::Retries | Queue::Unroutable if rand::random_bool(0.2) => Step::Rejected,
         _ if rand::random_bool(0.1) => Step::Requeued,

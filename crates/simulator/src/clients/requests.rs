@@ -26,10 +26,12 @@ pub(super) async fn repeat(
     workload: &Workload,
     queue: Queue,
 ) -> Result<(), Refusal> {
-    // A quorum queue refuses conditions.
-    let requests = if queue.is_classic() {
+    let requests = if queue.source().is_some() {
+        &[Request::Delete][..]
+    } else if queue.is_classic() {
         &REQUESTS[..]
     } else {
+        // A quorum queue refuses conditions.
         &REQUESTS[..4]
     };
     while !workload.is_finishing() {

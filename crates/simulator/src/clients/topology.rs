@@ -13,7 +13,7 @@ use crate::environment::scheduler::current_node;
 use crate::history::{self, Event};
 use crate::pipeline::REMOTE_NODE;
 use crate::queues::VHOST;
-use crate::queues::{EXCHANGE, Queue};
+use crate::queues::{EXCHANGE, Obstacle, Queue};
 
 const BOUND_TIME: Duration = Duration::from_millis(700);
 const UNBOUND_TIME: Duration = Duration::from_millis(150);
@@ -37,8 +37,27 @@ pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), R
     }
     create_vhost(broker, VHOST).await?;
     let mut connection = Connection::open(broker, workload, Role::Topology)?;
+    declare_exchange(&mut connection, EXCHANGE).await?;
+    for queue in &workload.plan.queues {
+        // These are created on first use.
+        if !matches!(
+            queue,
+            Queue::DefaultDeadLetters | Queue::Exclusive | Queue::Replies
+        ) {
+            declare(&mut connection, *queue).await?;
+        }
+    }
+    if workload.plan.queues.contains(&Queue::FullTarget) {
+        let binding = dead_letter_binding(Queue::FullTarget, Obstacle::FullTarget);
+        connection.channel().await.bind_queue(binding).await?;
+    }
+    connection.close().await;
+    Ok(())
+}
+
+async fn declare_exchange(connection: &mut Connection, name: &str) -> Result<(), Refusal> {
     let exchange = DeclareExchange {
-        exchange: EXCHANGE.into(),
+        exchange: name.into(),
         exchange_type: "direct".to_owned(),
         passive: false,
         durable: true,
@@ -51,17 +70,33 @@ pub(crate) async fn set_up(broker: &Broker, workload: &Workload) -> Result<(), R
         .await
         .declare_exchange(exchange)
         .await?;
-    for queue in &workload.plan.queues {
-        // These are created on first use.
-        if !matches!(
-            queue,
-            Queue::DefaultDeadLetters | Queue::Exclusive | Queue::Replies
-        ) {
-            declare(&mut connection, *queue).await?;
+    Ok(())
+}
+
+/// Removes the obstacles of all sources, so that their dead letters go to [`Queue::DeadLetters`].
+pub(crate) async fn open_routes(broker: &Broker, workload: &Workload) -> Result<(), Refusal> {
+    let mut connection = Connection::open(broker, workload, Role::Topology)?;
+    for obstacle in workload.plan.obstacles() {
+        declare_exchange(&mut connection, obstacle.route().0).await?;
+        if obstacle == Obstacle::FullTarget {
+            let binding = dead_letter_binding(Queue::FullTarget, obstacle);
+            connection.channel().await.unbind_queue(binding).await?;
         }
+        let binding = dead_letter_binding(Queue::DeadLetters, obstacle);
+        connection.channel().await.bind_queue(binding).await?;
     }
     connection.close().await;
     Ok(())
+}
+
+fn dead_letter_binding(queue: Queue, obstacle: Obstacle) -> BindQueue {
+    let (exchange, key) = obstacle.route();
+    BindQueue {
+        queue: queue.name().into(),
+        exchange: exchange.into(),
+        binding_key: key.to_owned(),
+        arguments: Table::default(),
+    }
 }
 
 /// Binds a new key to [`Queue::Routed`] and to a new queue, lets the publishers use it, and removes

@@ -6,7 +6,7 @@ use std::time::Duration;
 use broker::NODES_MAX;
 
 use super::health::health;
-use super::{Unmet, declare, drain_queues, not_live, wait_for};
+use super::{Unmet, declare, drain_queues, not_live, open_routes, wait_for};
 use crate::clients::Role;
 use crate::clients::scripted::{self, PendingActs};
 use crate::cluster::{Cluster, Command, Status};
@@ -166,6 +166,7 @@ impl<'a> Driver<'a> {
 
     /// Publishes once more, and replaces the scripted clients with consumers that ack everything.
     pub(super) fn drain(mut self) -> Result<(), Unmet> {
+        open_routes(self.cluster)?;
         self.publish_everywhere();
         self.run_for(NOTICE_TIME);
         self.cluster.workload.finish();

@@ -10,12 +10,10 @@ use broker_core::{MetadataChange, VhostName};
 
 use super::{Entrance, Hop, Pipeline, REMOTE_NODE, Setting, Site, Stage, StageKind};
 use crate::environment::network::address_of;
-use crate::queues::{GROUP_HEADER, LENGTH_LIMIT, Queue};
+use crate::queues::{DELAY, GROUP_HEADER, LENGTH_LIMIT, Queue};
 
 /// The password of `guest` on the other broker.
 pub(crate) const LINK_PASSWORD: &str = "guest";
-/// The delay of a delayed exchange and of a retry, and the TTL of [`Hop::Expiry`].
-pub(crate) const DELAY: Duration = Duration::from_millis(400);
 /// How long a stage with [`Setting::Expires`] may be unused.
 pub(crate) const EXPIRES: Duration = Duration::from_secs(10);
 const DEFAULT_DELIVERY_LIMIT: u32 = 20;

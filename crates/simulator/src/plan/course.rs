@@ -31,7 +31,7 @@ impl Plan {
     /// Returns the plan of three nodes with one replica group, which has these queues and those in
     /// which their messages can end.
     pub(super) fn with_course(course: Course, used: &[Queue]) -> Self {
-        let targets = used.iter().filter_map(|queue| queue.dead_letter_target());
+        let targets = used.iter().flat_map(|queue| queue.dead_letter_places());
         let results = used.iter().filter_map(|queue| queue.result_queue());
         let has_default = used
             .iter()
@@ -65,6 +65,7 @@ impl Plan {
             body_bytes_max: 200,
             publish_interval: Duration::from_millis(200),
             queues,
+            default_queue_bytes: None,
             pipeline: None,
             episodes: Vec::new(),
             fault_kinds: Vec::new(),

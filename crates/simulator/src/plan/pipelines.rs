@@ -111,9 +111,7 @@ fn kind(
     if hop == Some(Hop::FederatedExchange) {
         return StageKind::Exchange;
     }
-    // A classic queue drops the dead letters that it cannot deliver.
-    let is_classic_safe =
-        (conditions.allows_classic || site == Site::Remote) && !hop.is_some_and(Hop::dead_letters);
+    let is_classic_safe = conditions.allows_classic || site == Site::Remote;
     let is_federated = before.is_some_and(|own| own.hop == Some(Hop::FederatedQueue));
     let allows_stream = hop == Some(Hop::Shovel) && !is_federated;
     choices.weighted(&[
@@ -161,6 +159,9 @@ fn settings(
     }
     let is_quorum = stage.kind == StageKind::Quorum;
     let may_reject = usize::from(!before.is_some_and(|own| own.hop == Some(Hop::Transaction)));
+    let dead_letters = stage.hop.is_some_and(Hop::dead_letters);
+    // Each attempt that is refused would become a dead letter, and only clients do not try again.
+    let is_retried = before.is_some() || stage.entrance == Entrance::DelayedExchange;
     let limit = choices.weighted(&[
         (5, None),
         (5, Some(Setting::Capacity)),
@@ -168,7 +169,7 @@ fn settings(
         (1, Some(Setting::FlowToDisk)),
         (3 * may_reject, Some(Setting::RejectPublish)),
         (
-            2 * may_reject * usize::from(!is_quorum),
+            2 * may_reject * usize::from(!(dead_letters && is_retried)),
             Some(Setting::RejectPublishDlx),
         ),
         (1, Some(Setting::DropHead)),
@@ -190,8 +191,9 @@ fn settings(
             (Setting::MoreReplicas, 0.5),
         ),
         (
-            stage.hop.is_some_and(Hop::dead_letters),
-            (Setting::AtMostOnce, 0.4),
+            dead_letters,
+            // A classic queue has no other strategy.
+            (Setting::AtMostOnce, if is_quorum { 0.4 } else { 1.0 }),
         ),
     ];
     for (is_possible, (setting, probability)) in possible {
@@ -217,10 +219,11 @@ fn allows(pipeline: &Pipeline, action: Action) -> bool {
         }
         // An import would declare again what the link has deleted since the export.
         Action::Import => !pipeline.has_hop(Hop::FederatedExchange),
-        // A delayed exchange drops what has no route, and a sibling hides the missing route.
+        // A sibling hides the missing route.
         Action::Redeclare => {
-            use Entrance::{DefaultExchange, Fanout};
-            last.site != Site::Remote && matches!(last.entrance, DefaultExchange | Fanout)
+            use Entrance::{DefaultExchange, DelayedExchange, Fanout};
+            last.site != Site::Remote
+                && matches!(last.entrance, DefaultExchange | DelayedExchange | Fanout)
         }
         _ => pipeline.sites().any(|site| site != Site::Remote),
     }

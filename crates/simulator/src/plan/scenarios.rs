@@ -68,6 +68,8 @@ pub(crate) enum Scenario {
     Overload,
     /// Workers and publishers without confirms meet alarms, stops during alarms, and absent nodes.
     BlockedWorkers,
+    /// Dead letters find no exchange, no binding or a full target, and little space elsewhere.
+    DeadLetters,
 }
 
 type Faults = Vec<(Range<Duration>, Fault)>;
@@ -267,6 +269,7 @@ fn pipeline(scenario: Scenario, choices: &mut Choices) -> Option<Pipeline> {
         }
         Scenario::Overload
         | Scenario::BlockedWorkers
+        | Scenario::DeadLetters
         | Scenario::LossWhileGrowing
         | Scenario::ZoneLoss
         | Scenario::DamagedBatch
@@ -379,6 +382,7 @@ fn faults(scenario: Scenario, choices: &mut Choices) -> Option<Faults> {
         Scenario::LossWhileGrowing => faults = add_group_everywhere(choices, 5),
         Scenario::BlockedBuffer
         | Scenario::BlockedWorkers
+        | Scenario::DeadLetters
         | Scenario::Migration
         | Scenario::ZoneLoss
         | Scenario::ShovelledExchange

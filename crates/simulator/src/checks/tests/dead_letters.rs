@@ -4,14 +4,14 @@ use broker_core::queue::RemovalReason::{
     DeadLetterUnroutable, DefaultDeadLetterQueue, DeliveryLimit, Discarded, MaxLength,
 };
 
-use super::History;
 use super::removals::in_the_end;
+use super::{History, PUBLISHER};
 use crate::history::CopyStep::{Arrived, Died, Dispatched};
 use crate::history::QueueStep::{Created, Deleted};
 use crate::history::Request::Delete;
-use crate::history::Step::Rejected;
+use crate::history::Step::{Confirmed, Published, Rejected};
 use crate::history::{Check, Event};
-use crate::queues::Queue;
+use crate::queues::{Cause, Obstacle, Queue, Source};
 
 impl History {
     fn rejected(self) -> Self {
@@ -60,4 +60,27 @@ fn a_deletion_explains_no_dead_letter_that_was_pending() {
     assert_eq!(deleted(created().rejected().fault(1).request(Delete)), []);
     let later_fault = created().rejected().wait(2_000).fault(1);
     assert_eq!(deleted(later_fault.request(Delete)), [Check::Lost]);
+}
+
+#[test]
+fn only_its_own_dead_letters_that_must_be_kept_block_a_publisher() {
+    let source = |is_classic, is_at_least_once| {
+        History::of(Queue::Source(Source {
+            number: 0,
+            is_classic,
+            cause: Cause::Rejection,
+            obstacle: Some(Obstacle::NoBinding),
+            is_at_least_once,
+            is_deleted: false,
+        }))
+    };
+    let may_wait = |history: History| {
+        let waited = history.steps(PUBLISHER, 2, &[Published]).wait(3_000);
+        !in_the_end(&waited.steps(PUBLISHER, 2, &[Confirmed])).contains(&Check::DeadLetterBlock)
+    };
+    assert!(may_wait(source(false, true).rejected()));
+    assert!(may_wait(source(true, false).fault(3)));
+    assert!(!may_wait(source(false, true)));
+    assert!(!may_wait(source(false, false).rejected()));
+    assert!(!may_wait(source(true, false).rejected()));
 }

@@ -119,7 +119,8 @@ impl Timeline {
 
     /// Returns whether the default dead-letter queue or a disk may have been nearly full in this time.
     pub(in crate::checks) fn may_lack_space(&self, time: Range<Duration>) -> bool {
-        self.full_disks.iter().any(|own| own.overlaps(&time))
+        self.has_small_default_queue
+            || self.full_disks.iter().any(|own| own.overlaps(&time))
             || self.alarm_times().any(|own| overlap(own, &time))
     }
 
