@@ -190,6 +190,7 @@ async fn perform(
         Act::FindRequester => replies::find_requester(connection, workload).await,
         Act::Bind => topology::bind(connection, KEY).await?,
         Act::Unbind => topology::unbind(connection, KEY).await?,
+        Act::OpenRoutes => topology::open_routes(&broker, workload).await?,
         Act::SetLimit => {
             let (vhost, name, value) = (
                 VhostName::new(VHOST),

@@ -1,6 +1,6 @@
 //! Decides whether a condition of a script holds, from the history or by asking one node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,10 +46,7 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             let arrivals = count_queue_steps(queue, |step| step == CopyStep::Arrived);
             require("the number of arrivals", arrivals, count)
         }
-        Condition::Deaths(count) => {
-            let deaths = count_queue_steps(queue, |step| matches!(step, CopyStep::Died(_)));
-            require("the number of deaths", deaths, count)
-        }
+        Condition::Deaths(count) => require("the number of deaths", dead_messages(queue), count),
         Condition::Closes(count) => {
             let closes = count_events(|event| matches!(event, Event::Failed(_)));
             require("the number of closes", closes, count)
@@ -144,6 +141,22 @@ fn count_queue_steps(of: Queue, is_counted: fn(CopyStep) -> bool) -> usize {
     count_events(
         |event| matches!(*event, Event::Copy { queue, step, .. } if queue.queue == of && is_counted(step)),
     )
+}
+
+/// A death is reported again whenever the message is read from disk.
+fn dead_messages(of: Queue) -> usize {
+    history::read(|records| {
+        let dead = records.iter().filter_map(|record| match record.event {
+            Event::Copy {
+                queue,
+                message,
+                step: CopyStep::Died(_),
+                ..
+            } if queue.queue == of => Some(message),
+            _ => None,
+        });
+        BTreeSet::from_iter(dead).len()
+    })
 }
 
 fn median_confirm_time(queue: Queue) -> Option<Duration> {

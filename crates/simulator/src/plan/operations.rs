@@ -51,6 +51,8 @@ pub(crate) enum Act {
     FindRequester,
     Bind,
     Unbind,
+    /// Gives the dead letters of all sources a target.
+    OpenRoutes,
     /// Gives the virtual host a limit that all nodes enforce together.
     SetLimit,
     /// Opens and closes another connection, which counts towards that limit.

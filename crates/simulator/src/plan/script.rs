@@ -13,6 +13,7 @@ mod forgotten_entries;
 mod full_disks;
 mod members;
 mod minorities;
+mod no_place;
 mod overload;
 mod plain_publishes;
 mod pruning;
@@ -98,6 +99,7 @@ pub(crate) struct Script {
     group_size: usize,
     /// Replaces the small size that makes other scripts flush at once.
     journal_file_bytes: Option<u64>,
+    default_queue_bytes: Option<u64>,
     pub(crate) instructions: Vec<Instruction>,
 }
 
@@ -109,6 +111,7 @@ impl Script {
             machines: 3,
             group_size: 3,
             journal_file_bytes: None,
+            default_queue_bytes: None,
             instructions: instructions.to_vec(),
         }
     }
@@ -124,6 +127,13 @@ impl Script {
 
     fn with_group_size(self, group_size: usize) -> Self {
         Self { group_size, ..self }
+    }
+
+    fn with_default_queue_bytes(self, bytes: u64) -> Self {
+        Self {
+            default_queue_bytes: Some(bytes),
+            ..self
+        }
     }
 
     fn with_journal_file_bytes(self, bytes: u64) -> Self {
@@ -146,6 +156,7 @@ pub(crate) fn all() -> Vec<Script> {
         full_disks::all(),
         members::all(),
         minorities::all(),
+        no_place::all(),
         overload::all(),
         plain_publishes::all(),
         pruning::all(),
@@ -179,6 +190,7 @@ impl ScriptRun {
         let mut plan = Plan {
             machines: self.script.machines,
             group_size: self.script.group_size,
+            default_queue_bytes: self.script.default_queue_bytes,
             jitter: Jitter {
                 preemption,
                 delay_max: Duration::from_micros(delay_max),
