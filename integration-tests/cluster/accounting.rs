@@ -119,7 +119,7 @@ fn a_stop_and_a_drain_of_the_consumers_node_use_up_no_delivery_limit() {
 
 #[test]
 fn a_blocked_worker_on_a_follower_uses_up_no_delivery_limit() {
-    let (cluster, leader) = start_without_retries(&["flow.hold_timeout=200ms"]);
+    let (cluster, leader) = start_without_retries(&[]);
     let control = cluster.channel(leader);
     control.declare(&QueueSpec::quorum("full").argument("x-capacity-messages", 1));
     control.put_all("full", ["x", "y"]);
@@ -128,9 +128,33 @@ fn a_blocked_worker_on_a_follower_uses_up_no_delivery_limit() {
         worker.get_soon("work");
         // A node that has not heard of the queue's size yet accepts two messages.
         (0..3).for_each(|_| worker.put("full", "result"));
-        assert_eq!(worker.expect_close().code, 406);
+        worker.sync();
+        worker.connection().drop_socket();
         control.expect_ready("work", 2);
     }
+}
+
+#[test]
+fn a_result_that_times_out_on_a_follower_is_kept_once_and_ends_its_job() {
+    let (cluster, leader) = start_without_retries(&["flow.hold_timeout=200ms"]);
+    let worker = cluster.channel(others(leader)[0]);
+    let control = cluster.channel(leader);
+    control.declare(&QueueSpec::quorum("full").argument("x-capacity-messages", 1));
+    // The worker's node knows that the queue is full if it has filled the queue itself.
+    let filler = cluster.channel(others(leader)[0]);
+    filler.put("full", "x");
+    filler.put("full", "y");
+    control.expect_ready("full", 2);
+    for _ in 0..2 {
+        let job = worker.get_soon("work");
+        worker.put("full", &job.text());
+        worker.ack(&job);
+    }
+    worker.close();
+    let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
+    expect_soon("the queue", &200, || cluster.http(leader).status(&path));
+    control.expect_ready(DEFAULT_QUEUE, 2);
+    assert_eq!((control.ready("work"), control.ready("full")), (0, 2));
 }
 
 #[test]

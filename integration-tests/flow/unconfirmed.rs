@@ -165,6 +165,22 @@ fn a_hold_timeout_keeps_all_that_was_sent_before_the_client_saw_the_close() {
 }
 
 #[test]
+fn a_channel_with_nothing_waiting_outlives_the_hold_timeout() {
+    let broker = BrokerProcess::start_with(&["flow.hold_timeout=300ms"]);
+    let (idle, waiting) = (broker.channel(), broker.channel());
+    declare(&idle, "q", 1, 0);
+    idle.put("q", "a");
+    idle.put("q", "b");
+    idle.expect_ready("q", 2);
+    // This channel is blocked later, so its close shows that the timeout has passed for both.
+    waiting.put("q", "c");
+    assert_eq!(waiting.expect_close().code, 406);
+    expect_given_up(&broker, 1, "hold_timeout");
+    idle.sync();
+    idle.close();
+}
+
+#[test]
 fn an_orderly_stop_keeps_what_is_parked_and_what_is_left_in_the_socket() {
     let settings = SettingsFile::new(DISK_ALARM);
     let mut broker = settings.start_broker(&[]);

@@ -8,7 +8,7 @@ use integration_tests::{
     BrokerProcess, Channel, ConsumerSpec, Publication, QueueSpec, SettingsFile, expect_soon,
 };
 
-use crate::accounting::balance;
+use crate::accounting::{Balance, DEFAULT_QUEUE, balance};
 use crate::declare;
 use crate::unconfirmed::{DISK_ALARM, expect_given_up, numbered, numbers};
 
@@ -62,23 +62,122 @@ fn without_the_default_dead_letter_queue_every_later_ack_waits() {
     expect_soon("the jobs", &2, || present(&broker, "jobs"));
 }
 
+/// Starts a broker with a short hold timeout, with or without the default dead-letter queue.
+fn impatient(keeps: bool) -> BrokerProcess {
+    let setting = format!("quorum.default_dead_letter_queue={keeps}");
+    BrokerProcess::start_with(&["flow.hold_timeout=300ms", &setting])
+}
+
 #[test]
-fn a_job_returns_when_its_result_is_given_up() {
-    for keeps in [true, false] {
-        let setting = format!("quorum.default_dead_letter_queue={keeps}");
-        let broker = BrokerProcess::start_with(&["flow.hold_timeout=500ms", &setting]);
+fn a_result_that_times_out_is_kept_once_and_ends_its_job() {
+    for (keeps, shares_channel) in [(true, true), (true, false), (false, true), (false, false)] {
+        let broker = impatient(keeps);
         let control = with_full_results(&broker);
         let worker = broker.channel();
-        let publisher = worker.connection().channel(2);
-        let job = worker.get_soon("jobs");
-        publisher.put("results", "result");
-        worker.ack(&job);
-        assert_eq!(publisher.expect_close().code, 406);
-        control.expect_ready("jobs", 3);
+        let second = worker.connection().channel(2);
+        let publisher = if shares_channel { &worker } else { &second };
+        worker.prefetch(1);
+        worker.consume(&ConsumerSpec::of("jobs"));
+        for _ in 0..3 {
+            let job = worker.expect_delivery();
+            publisher.put("results", &job.text());
+            worker.ack(&job);
+        }
+        expect_soon("the jobs", &0, || present(&broker, "jobs"));
+        second.close();
+        worker.close();
         if keeps {
-            expect_given_up(&broker, 1, "hold_timeout");
+            expect_given_up(&broker, 3, "hold_timeout");
+            assert_eq!(numbers(&control, DEFAULT_QUEUE, 3), [0, 1, 2]);
+            assert_eq!(present(&broker, "results"), 2);
+        } else {
+            control.expect_ready("results", 5);
+            assert_eq!(control.take_all("results"), ["a", "b", "0", "1", "2"]);
         }
     }
+}
+
+#[test]
+fn a_job_stays_with_its_worker_if_its_result_times_out_before_the_ack() {
+    let broker = impatient(true);
+    let control = with_full_results(&broker);
+    control.declare(&QueueSpec::quorum("healthy"));
+    for queue in ["results", "healthy"] {
+        control.bind(queue, "amq.fanout", "");
+    }
+    let worker = broker.channel();
+    let job = worker.get_soon("jobs");
+    worker.publish(&Publication::new("amq.fanout", "", "result"));
+    expect_given_up(&broker, 1, "hold_timeout");
+    worker.ack(&job);
+    worker.close();
+    assert_eq!(control.take_all("jobs"), ["1", "2"]);
+    assert_eq!(control.take_all("healthy"), ["result"]);
+}
+
+#[test]
+fn a_job_ends_if_its_result_is_kept_for_a_deleted_queue() {
+    let broker = BrokerProcess::start();
+    let control = with_full_results(&broker);
+    let worker = broker.channel();
+    work(&worker, &worker);
+    control.delete("results");
+    expect_given_up(&broker, 1, "queue_deleted");
+    expect_soon("the jobs", &2, || present(&broker, "jobs"));
+}
+
+#[test]
+fn two_workers_that_feed_each_other_get_out_of_their_deadlock() {
+    const JOBS: usize = 6;
+    for keeps in [true, false] {
+        let broker = impatient(keeps);
+        let control = broker.channel();
+        let ring = [("orders", "payments"), ("payments", "orders")];
+        for (queue, _) in ring {
+            declare(&control, queue, JOBS as i32 - 1, 2);
+            control.put_all(queue, ["job"; JOBS]);
+            control.expect_ready(queue, JOBS as u64);
+        }
+        let workers = ring.map(|(source, target)| {
+            let worker = broker.channel();
+            worker.prefetch(2);
+            worker.consume(&ConsumerSpec::of(source));
+            (worker, target)
+        });
+        for _ in 0..JOBS {
+            for (worker, target) in &workers {
+                let job = worker.expect_delivery();
+                assert_eq!(job.text(), "job");
+                worker.put(target, "result");
+                worker.ack(&job);
+            }
+        }
+        for (queue, _) in ring {
+            expect_soon("the acks", &Some(JOBS as u64), || {
+                balance(&broker.http(), queue).removed.get("acked").copied()
+            });
+        }
+        expect_soon("the results", &(2 * JOBS as u64), || {
+            let balances = ring.map(|(queue, _)| balance(&broker.http(), queue));
+            let kept = |it: &Balance| it.removed.get("default_dead_letter_queue").copied();
+            (balances.iter().map(|it| it.present + kept(it).unwrap_or(0))).sum::<u64>()
+        });
+    }
+}
+
+#[test]
+fn without_dead_letters_a_timeout_admits_one_message_for_each_delivery() {
+    let broker = BrokerProcess::start_with(&[
+        "flow.hold_timeout=3s",
+        "quorum.default_dead_letter_queue=false",
+    ]);
+    let control = with_full_results(&broker);
+    let worker = broker.channel();
+    worker.get_soon("jobs");
+    (0..20).for_each(|_| worker.put("results", "flood"));
+    control.expect_ready("results", 3);
+    control.expect_ready("results", 4);
+    worker.sync();
 }
 
 #[test]

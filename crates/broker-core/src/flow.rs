@@ -24,10 +24,11 @@
 //!
 //! [`ChannelHold`] escalates in steps. At first, confirms are withheld, and clients that obey
 //! `channel.flow` are asked to pause. When the parked messages outgrow their memory bound, they
-//! spill to disk and the connection is blocked. When the disk bound is reached too, or the hold
+//! spill to disk and the connection is blocked. When the disk bound is reached too, or a message
 //! times out, new messages are refused. The bounds ([`HoldBounds`]) limit what a client that
-//! ignores every signal can cost, and the timeout keeps two full queues from waiting for each other
-//! forever. A channel can be held for several causes, and resumes only when the last one is gone.
+//! ignores every signal can cost, and the [`HoldTimeout`] keeps two full queues from waiting for
+//! each other forever. A channel can be held for several causes, and resumes only when the last one
+//! is gone.
 //!
 //! Not every client library survives every signal: some drop the connection on `channel.flow`, and
 //! some stop sending acks on `connection.blocked`, which would keep the queue from draining.
@@ -59,6 +60,7 @@ mod client;
 mod delivery_window;
 mod disk_limit;
 mod disk_weight;
+mod hold_timeout;
 mod in_flight;
 mod log_messages;
 mod meter;
@@ -81,6 +83,7 @@ pub use client::{ClientFlow, SignalMode};
 pub use delivery_window::{DeliveryWindow, delivery_window_bytes};
 pub use disk_limit::{DiskDecision, DiskLimit, DiskPass, WorkerAllowance};
 pub use disk_weight::{DiskWeight, message_weight};
+pub use hold_timeout::{HoldTimeout, TimeoutAction, Waiter};
 pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};
 pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,

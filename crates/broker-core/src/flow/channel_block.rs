@@ -2,8 +2,8 @@
 //! has parked, and which signals its client has been sent.
 //!
 //! A channel goes from `Open` to `Held` when a cause holds it, to `Pressed` when its parked
-//! messages outgrow their memory bound, and to `Rejecting` when it has waited too long or a message
-//! of it was refused for lack of space. It is `Open` again only when no cause holds it.
+//! messages outgrow their memory bound, and to `Rejecting` when a message of it has waited too long
+//! or was refused for lack of space. It is `Open` again only when no cause holds it.
 // Qpid Broker-J: a channel is released when the last of its blocking entities unblocks it
 
 use smallvec::SmallVec;
@@ -339,7 +339,7 @@ impl<C: Copy + PartialEq> ChannelHold<C> {
         out
     }
 
-    /// Records that the channel has waited too long for this cause, so further messages for it are
+    /// Records that a message has waited too long for this cause, so further messages for it are
     /// refused. A client that was asked to pause is resumed first, so that it publishes and sees
     /// the refusal.
     pub fn time_out(&mut self, cause: C) -> HoldEffects<C> {

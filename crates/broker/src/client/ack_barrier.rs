@@ -1,12 +1,13 @@
 //! Keeps the acks of a connection behind its parked publishes without confirms.
 //!
 //! A worker publishes a result and then acks its job. If the result is parked, the ack must wait:
-//! otherwise the job is gone when the result is given up. Each such publish therefore holds an
+//! otherwise the job is gone when the result is lost. Each such publish therefore holds an
 //! [`AckBarrier`]. A channel *defers* the acks and discards that follow one, and its queues go on
 //! counting those deliveries as unacknowledged (`session::channel::deferred_acks`).
 //!
-//! - When the publishes enter their queues, the deferred acks take effect.
-//! - When one is given up, they become requeues.
+//! - When the publishes enter their queues, or are stored for the default dead-letter queue, the
+//!   deferred acks take effect.
+//! - When one is dropped, they become requeues.
 //! - A barrier covers only the deliveries that came before it, because a later one cannot have
 //!   caused the publish. The default dead-letter queue keeps the publish in that case. Where that
 //!   queue is off, a barrier covers all deliveries.
@@ -128,7 +129,7 @@ impl AckBarrier {
         }
     }
 
-    /// Lifts the barrier because its publish is given up. The deliveries that it covers are requeued
+    /// Lifts the barrier because its publish is dropped. The deliveries that it covers are requeued
     /// when they are acknowledged.
     pub(crate) fn fail(self) {
         for channel in self.connection.consuming_channels() {

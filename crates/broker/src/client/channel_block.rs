@@ -204,8 +204,8 @@ impl ChannelState {
         self.send_delayed_nacks(&mut flow);
     }
 
-    /// Records that the channel has waited too long for the queue. Called under the queue's
-    /// admission lock.
+    /// Records that a message of the channel has waited too long for the queue. Called under the
+    /// queue's admission lock.
     pub(crate) fn time_out_hold(self: &Arc<Self>, node_flow: &FlowControl, queue: QueueId) {
         let mut flow = self.flow.lock();
         self.unblock_for_disk(&mut flow, |held_by| held_by == queue);
@@ -308,15 +308,15 @@ impl ChannelState {
         vhost: &VhostName,
         queue: &QueueName,
     ) {
+        let refusal = held_too_long(vhost, queue);
+        // The client's own close may be waiting, or may cross this one.
+        self.plain_publishes.record_loss(|| refusal.clone());
         let mut flow = self.flow.lock();
         if std::mem::replace(&mut flow.is_closed, true) {
             return;
         }
         drop(flow);
         tracing::warn!("{} {FlowIgnoredLine}", self.subject());
-        let refusal = held_too_long(vhost, queue);
-        // The client's own close may cross this one.
-        self.plain_publishes.record_loss(|| refusal.clone());
         self.connection.signals.send(Signal::CloseChannel {
             number: self.number,
             refusal,
@@ -403,8 +403,7 @@ impl ChannelState {
         held.map(|(_, since)| since)
     }
 
-    /// Returns whether the channel uses neither confirms nor transactions. Only closing it can then
-    /// report a refused publish.
+    /// Returns whether the channel uses neither confirms nor transactions.
     pub(crate) fn is_fire_and_forget(&self) -> bool {
         let facts = &self.facts;
         !facts.confirm.load(Ordering::Relaxed) && !facts.transactional.load(Ordering::Relaxed)

@@ -244,6 +244,18 @@ impl ConnectionState {
         missing == 0
     }
 
+    /// Counts the deliveries of all queues whose acks have not taken effect, up to `most`.
+    pub(crate) fn count_held_deliveries(&self, most: usize) -> usize {
+        let mut count = 0;
+        for channel in self.consuming_channels() {
+            let deliveries = channel.deliveries.lock();
+            if deliveries.open {
+                count += deliveries.held().take(most - count).count();
+            }
+        }
+        count
+    }
+
     /// Notes that the connection cannot be served while this node is out of service.
     #[inline]
     pub(crate) fn depend_on_cluster(&self) {

@@ -30,7 +30,7 @@
 //! A message with a confirm is nacked when the hold times out, or when a queue's own limit holds it
 //! and the disk bound is reached. A message without one has no way back to its publisher. If it must
 //! be given up, it goes to the default dead-letter queue (`engine::give_up`), and the acks that
-//! follow it wait until it is in its queue (`client::ack_barrier`).
+//! follow it wait until it is in one of the two (`client::ack_barrier`).
 //!
 //! Memory and disk shortages use the same mechanism. A full memory pool holds the publishers of the
 //! queues that are over their share (`resources::memory`), and an alarm holds all publishers
@@ -43,8 +43,9 @@
 //! a publish finds no room. Its acks to a queue never wait for its messages to that queue, and it
 //! may publish to a full queue once for each delivery that it holds (`queue::admission::retries`).
 //! No thread waits for capacity: a message is parked and the call returns. If applications wait for
-//! each other through full queues, the hold timeout breaks the cycle. A periodic monitor
-//! (`engine::flow_monitor`) handles timeouts and everything else that depends only on time.
+//! each other through full queues, the hold timeout breaks the cycle (`queue::admission::timeout`).
+//! A periodic monitor (`engine::flow_monitor`) handles timeouts and everything else that depends
+//! only on time.
 //!
 //! Locks are taken in this order: queue, admission control, the channel's flow state, the
 //! connection's signal mailbox. A staging lock is never taken under an admission lock.

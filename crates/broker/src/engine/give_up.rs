@@ -2,7 +2,8 @@
 //!
 //! Its publisher cannot be nacked, so the message goes to the default dead-letter queue, by way of a
 //! file (`dead_letter_files`). It stays parked until that file is synced, which bounds what waits here.
-//! One blocking task writes all that has been given up since its last turn.
+//! One blocking task writes all that has been given up since its last turn. The acks behind a message
+//! wait for that file too.
 //!
 //! While that queue is full, or too many files wait for it, such publishes do not time out. What is given
 //! up all the same, as at a stop, enters it regardless. A message is dropped only if that queue is off,
@@ -26,7 +27,7 @@ use super::dead_letter_files::encode_dead_letter;
 use super::{Engine, complete};
 use crate::base::offload;
 use crate::base::wait::until;
-use crate::client::channel_block::held_too_long;
+use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::plain_publishes::lost_while_unreachable;
 use crate::format::batch::Blob;
 use crate::format::dead_letter_file;
@@ -48,7 +49,7 @@ pub(super) struct GivenUpPublishes {
 struct GivenUp {
     queue: Arc<Queue>,
     reason: GiveUpReason,
-    messages: Vec<(Arc<ParkedMessage>, Completion)>,
+    messages: Vec<(Arc<ParkedMessage>, Completion, Option<AckBarrier>)>,
 }
 
 impl Engine {
@@ -94,8 +95,7 @@ impl Engine {
                     barrier,
                     ..
                 } if is_missed && completion.plain_publisher().is_some() => {
-                    barrier.into_iter().for_each(|barrier| barrier.fail());
-                    messages.push((message, completion));
+                    messages.push((message, completion, barrier));
                 }
                 ParkedContent::Message { completion, .. } => rejected.push(completion),
             }
@@ -109,8 +109,10 @@ impl Engine {
         };
         queue.count_never_enqueued(&self.context, nacked_for, rejected.len() as u64);
         self.reject_parked(&rejected);
-        for (message, _) in &messages {
-            self.tell_publisher(queue, reason, message);
+        if reason == GiveUpReason::NodeStopped {
+            for (message, ..) in &messages {
+                (message.channel.plain_publishes).record_loss(|| Refusal::Shutdown);
+            }
         }
         if !messages.is_empty() {
             let given_up = GivenUp {
@@ -129,19 +131,6 @@ impl Engine {
     pub(super) fn reject_parked(&self, completions: &[Completion]) {
         completions.iter().for_each(Completion::mark_submitted);
         complete::report_outcomes(self, completions, |_| PublishOutcome::Rejected);
-    }
-
-    /// Reports a message to a publisher that is to stop, wherever the message ends.
-    fn tell_publisher(&self, queue: &Queue, reason: GiveUpReason, message: &ParkedMessage) {
-        let (channel, vhost, name) = (&message.channel, &queue.vhost, &queue.name);
-        match reason {
-            GiveUpReason::HoldTimeout => {
-                (channel.plain_publishes).record_loss(|| held_too_long(vhost, name));
-                channel.close_for_refusal(&self.context.flow, vhost, name);
-            }
-            GiveUpReason::NodeStopped => channel.plain_publishes.record_loss(|| Refusal::Shutdown),
-            GiveUpReason::QueueUnreachable | GiveUpReason::QueueDeleted => {}
-        }
     }
 
     fn write_later(&self, given_up: GivenUp) {
@@ -189,7 +178,7 @@ impl Engine {
             return false;
         }
         let messages = batch.iter().flat_map(|given_up| &given_up.messages);
-        let bytes = messages.map(|(message, _)| message.len).sum();
+        let bytes = messages.map(|(message, ..)| message.len).sum();
         let written = files.write(dir, bytes, |out| self.write_messages(vhost, batch, out));
         if let Err(error) = &written {
             tracing::error!(%error,
@@ -209,7 +198,7 @@ impl Engine {
         dead_letter_file::write_header(out, vhost, &batch[0].queue.name)?;
         let mut encoded = Vec::new();
         for given_up in batch {
-            for (message, _) in &given_up.messages {
+            for (message, ..) in &given_up.messages {
                 let bytes = message.read()?;
                 let blob = Blob::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
                 let (queue, reason) = (&given_up.queue.name, given_up.reason.name());
@@ -224,7 +213,15 @@ impl Engine {
     fn finish(&self, given_up: GivenUp, is_written: bool) {
         let (queue, reason) = (&given_up.queue, given_up.reason);
         let (mut counts, mut completions) = (RemovalCounts::default(), Vec::new());
-        for (message, completion) in given_up.messages {
+        for (message, completion, barrier) in given_up.messages {
+            // A job ends with a result that is kept, and returns without one.
+            match barrier {
+                Some(barrier) if !is_written => barrier.fail(),
+                lifted => drop(lifted),
+            }
+            if !is_written && reason == GiveUpReason::HoldTimeout {
+                (message.channel).close_for_refusal(&self.context.flow, &queue.vhost, &queue.name);
+            }
             let outcome = if is_written {
                 RemovalReason::DefaultDeadLetterQueue
             } else {

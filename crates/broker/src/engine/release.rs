@@ -141,7 +141,8 @@ impl Engine {
     /// Gives up the messages that have waited too long for a queue. Returns whether the queue needs
     /// another check.
     pub(super) fn expire_parked(&self, queue: &Arc<Queue>, now: Timestamp) -> bool {
-        let expired = queue.admission.poll(&self.context, queue, now);
+        let keeps_given_up = self.keeps_given_up(queue);
+        let expired = (queue.admission).poll(&self.context, queue, now, keeps_given_up);
         if expired.reason == GiveUpReason::HoldTimeout && !expired.messages.is_empty() {
             let each = expired.messages.iter().map(|parked| parked.load().messages);
             let messages: u64 = each.sum();
@@ -154,15 +155,11 @@ impl Engine {
             self.context
                 .report_incident(queue, IncidentKind::WaitedTooLong { messages });
         }
-        let timed_out = TurnState::TimedOut(expired.limit);
-        self.give_up(queue, expired.reason, expired.messages, timed_out);
-        for channel in expired
-            .channels
-            .iter()
-            .filter(|channel| channel.is_fire_and_forget())
-        {
+        for channel in &expired.channels_to_close {
             channel.close_for_refusal(&self.context.flow, &queue.vhost, &queue.name);
         }
+        let timed_out = TurnState::TimedOut(expired.limit);
+        self.give_up(queue, expired.reason, expired.messages, timed_out);
         expired.needs_another_check
     }
 

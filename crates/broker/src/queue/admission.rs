@@ -24,6 +24,7 @@ pub(crate) mod remote_wait_list;
 mod retries;
 mod round_robin;
 mod size_estimate;
+mod timeout;
 mod wait_list;
 
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ use self::readers::Readers;
 use self::retries::RetryPasses;
 use self::round_robin::RoundRobinState;
 use self::size_estimate::SizeEstimate;
+use self::timeout::OverdueResults;
 use self::wait_list::WaitList;
 use super::Queue;
 use super::context::QueueContext;
@@ -158,6 +160,7 @@ pub(crate) struct AdmissionState {
     /// The held channels whose work may pass a disk limit, each with its latest pass.
     disk_passes: BTreeMap<ChannelId, DiskPass>,
     retries: RetryPasses,
+    overdue_results: OverdueResults,
     absent_home: Option<AbsentHome>,
     hold_timeout_ms: Option<u64>,
     message_ttl_ms: Option<u64>,
@@ -200,12 +203,13 @@ pub(crate) enum Admission {
     AwaitHome,
 }
 
-/// The messages and channels that have waited too long for a queue.
+/// The messages that have waited too long for a queue.
 pub(crate) struct ExpiredWaits {
     /// The caller gives them up, for this reason.
     pub(crate) messages: Vec<ParkedPublish>,
     pub(crate) reason: GiveUpReason,
-    pub(crate) channels: Vec<Arc<ChannelState>>,
+    /// The channels that the caller closes, to tell their publishers.
+    pub(crate) channels_to_close: Vec<Arc<ChannelState>>,
     /// The name of the limit that they waited for.
     pub(crate) limit: &'static str,
     /// Whether the queue must be polled again.
@@ -240,6 +244,7 @@ impl AdmissionState {
             disk_charge: None,
             disk_passes: BTreeMap::new(),
             retries: RetryPasses::default(),
+            overdue_results: OverdueResults::default(),
             absent_home: None,
             hold_timeout_ms: settings.hold_timeout_ms,
             message_ttl_ms: settings.message_ttl_ms,
@@ -882,6 +887,9 @@ impl AdmissionControl {
         if has_home && released.messages.is_empty() {
             released.messages = state.take_with_disk_pass(context, queue, now);
         }
+        if has_home && released.messages.is_empty() {
+            released.messages = state.take_overdue_results(context, queue, now);
+        }
         let mut can_publish =
             has_home && released.messages.is_empty() && state.has_resources(context);
         if can_publish && !context.write_backlog.admits_parked() {
@@ -924,12 +932,13 @@ impl AdmissionControl {
     }
 
     /// Runs the checks that depend only on time, and removes the messages that have waited too
-    /// long.
+    /// long. `keeps_given_up` says whether the default dead-letter queue would take them.
     pub(crate) fn poll(
         &self,
         context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
+        keeps_given_up: bool,
     ) -> ExpiredWaits {
         let mut state = self.state();
         #[cfg(debug_assertions)]
@@ -949,11 +958,7 @@ impl AdmissionControl {
         }
         state.retries.is_check_due = true;
         let home_timeout = state.check_home(context, queue);
-        let (overdue, late) = state.take_overdue(context, queue, now, home_timeout);
-        for channel in &late {
-            // This resumes a client that obeys `channel.flow`, before its publishes are refused.
-            channel.time_out_hold(&context.flow, queue.id);
-        }
+        let overdue = state.take_overdue(context, queue.id, now, home_timeout, keeps_given_up);
         self.set_flags(&state);
         let again = !state.wait_list.is_empty()
             || state.fullness.has_unreported_change()
@@ -962,12 +967,12 @@ impl AdmissionControl {
             || state.absent_home.is_some()
             || rest.is_some();
         ExpiredWaits {
-            messages: overdue,
+            messages: overdue.messages,
             reason: match home_timeout {
                 Some(_) => GiveUpReason::QueueUnreachable,
                 None => GiveUpReason::HoldTimeout,
             },
-            channels: late,
+            channels_to_close: overdue.channels_to_close.into_values().collect(),
             limit: state.limit_name(context, queue),
             needs_another_check: again,
         }
@@ -999,40 +1004,5 @@ impl AdmissionState {
                 "{found:?} is parked, but its channel counts {messages} messages of {bytes} bytes"
             );
         }
-    }
-
-    /// Removes the messages that have waited too long. Returns them, and the channels that have.
-    /// `home_timeout` is set if they wait for the queue's node.
-    fn take_overdue(
-        &mut self,
-        context: &QueueContext,
-        queue: &Queue,
-        now: Timestamp,
-        home_timeout: Option<Millis>,
-    ) -> (Vec<ParkedPublish>, Vec<Arc<ChannelState>>) {
-        let alarms = &context.flow.alarms;
-        if alarms.any() {
-            // An alarm is not a cycle between clients, and it keeps workers from draining the queue.
-            // As in RabbitMQ, publishers wait until it clears, and their timeout starts then.
-            return (Vec::new(), Vec::new());
-        }
-        let default_ms = context.flow.options.hold_timeout_ms;
-        let hold_timeout = Millis(self.hold_timeout_ms.unwrap_or(default_ms));
-        let earliest = alarms.cleared_at().max(self.waited_for_disk_at);
-        let waited = |since: Timestamp| now.since(since.max(earliest));
-        let timeout = home_timeout.unwrap_or(hold_timeout);
-        // A publish that cannot be nacked goes on waiting while there is no other place for it.
-        let has_place = context.dead_letter_room.takes_given_up(&queue.vhost);
-        let must_stay = |parked: &ParkedPublish| !has_place && parked.plain_publisher().is_some();
-        // An admitted commit is never refused.
-        let overdue = self.wait_list.take_heads(|head| {
-            waited(head.since) >= timeout && !head.is_commit_part() && !must_stay(head)
-        });
-        let is_late = |since| waited(since) >= hold_timeout && home_timeout.is_none();
-        let lines = self.wait_list.iter();
-        let late = lines.filter(|line| !line.parked.front().is_some_and(must_stay));
-        let late = late.map(|line| &line.channel);
-        let late = late.filter(|channel| channel.held_since(queue.id).is_some_and(is_late));
-        (overdue, late.cloned().collect())
     }
 }

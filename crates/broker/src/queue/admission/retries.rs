@@ -51,7 +51,7 @@ impl RetryPasses {
 
 impl AdmissionState {
     /// Returns whether nothing holds the queue's publishers that a pass does not cover.
-    fn accepts_retries(&self, context: &QueueContext) -> bool {
+    pub(super) fn accepts_retries(&self, context: &QueueContext) -> bool {
         self.accepts_commit_parts(context) && !self.is_beyond_disk_allowance()
     }
 

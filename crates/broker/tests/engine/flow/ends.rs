@@ -76,7 +76,7 @@ async fn a_plain_publisher_that_waits_too_long_loses_its_channel_and_nothing_els
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_obedient_client_is_woken_before_it_is_refused() {
+async fn an_obedient_client_is_woken_and_its_next_message_gets_a_whole_timeout() {
     let dir = tempfile::tempdir().unwrap();
     let broker = open_with(impatient(dir.path())).await;
     let mut client = Client::connect_as(&broker, "RabbitMQ", "Java");
@@ -90,7 +90,9 @@ async fn an_obedient_client_is_woken_before_it_is_refused() {
     client.confirmed(2).await;
     client.publish("", "q", "2");
     client.channel.end_turn();
-    assert_matches!(client.take_sent(2).await[1], Sent::Nack { tag: 3, .. });
+    assert_matches!(client.take_sent(1).await[..], [Sent::Nack { tag: 3, .. }]);
+    let counts = broker.flow_counts();
+    assert_eq!((counts.timed_out, counts.not_parked), (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
