@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use broker_core::dead_letter::GiveUpReason;
 use broker_core::queue::RemovalReason;
 
 use super::Violation;
@@ -19,7 +20,7 @@ const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
 pub(super) struct Deferral {
     /// Until when the ack may have been deferred.
     pub(super) until: Duration,
-    /// Whether one of those publishes is given up.
+    /// Whether one of those publishes is dropped, or given up by a node that has closed the connection.
     has_failed: bool,
     /// When the connection ended without a close by the client that was answered.
     aborted: Duration,
@@ -34,7 +35,9 @@ impl Deferral {
         let (mut until, mut has_failed) = (ack.at, false);
         for publish in earlier.iter().filter(|_| is_covered) {
             let given_up = queues.given_up(publish.message).first();
-            has_failed |= given_up.is_some_and(|own| own.at > delivery.at);
+            has_failed |= given_up.is_some_and(|own| {
+                own.at > delivery.at && (!own.is_kept || own.reason == GiveUpReason::NodeStopped)
+            });
             until = until.max(given_up.map_or(queues.arrived_at(publish), |own| own.at));
         }
         let is_closed_by_client = connection.failed == NEVER && connection.closed < NEVER;
@@ -116,12 +119,16 @@ fn may_remove_job(timeline: &Timeline, result: &Entry, removed_at: Duration) -> 
         removed_at + IN_FLIGHT_TIME,
         timeline.queues.arrived_at(result),
     );
+    let given_up = timeline.queues.given_up(result.message);
+    // `plain` follows a result from its file on.
+    if given_up.iter().any(|own| own.is_kept && own.at <= due) {
+        return true;
+    }
     // Only a fault or a full journal keeps it in flight for longer. An alarm parks it,
     // and so must defer the ack.
     if !timeline.is_impaired(result, result.queue, result.at..due) {
         return arrived <= due + timeline.full_journal_time(removed_at..arrived);
     }
-    let given_up = timeline.queues.given_up(result.message);
     let mut copies = timeline.queues.copies_of(result.message).iter();
     let connection = timeline.connection(result);
     let crashed = connection.crashed();

@@ -51,6 +51,7 @@ pub(super) fn check(
     for connection in timeline.connections.values() {
         violations.extend(overtaken(timeline, connection));
         violations.extend(closed_for_home(timeline, connection));
+        violations.extend(closed_for_capacity(timeline, connection));
     }
     let counted = timeline.removed.get(RemovalReason::DefaultDeadLetterQueue);
     if is_drained && counted < kept {
@@ -139,6 +140,25 @@ fn closed_for_home(timeline: &Timeline, connection: &Connection) -> Option<Viola
         && !timeline.may_be_cut_off(connection.node, at.saturating_sub(NOTICE_TIME)..at);
     let text = "was published by a client that its node has closed";
     is_wrong.then(|| Violation::of_message(Check::AbsentHome, last, text))
+}
+
+/// Reports a publisher to a queue with a short hold timeout that is closed without a fault. That needs
+/// a message which has waited so long, and is not the result of a job.
+fn closed_for_capacity(timeline: &Timeline, connection: &Connection) -> Option<Violation> {
+    let (last, at) = (connection.plain.last()?, connection.failed);
+    let is_result = |own: &Entry| matches!(own.step, Step::ResultOf(_));
+    let is_cause = |own: &Entry| {
+        own.at + RESULT_HOLD_TIMEOUT <= at + CLOCK_RESOLUTION
+            && timeline.queues.arrived_at(own) > at
+            && !timeline.steps_of(own.message).iter().any(is_result)
+    };
+    let is_wrong = last.queue == Queue::Results
+        && at < NEVER
+        && connection.closed_by_operator == NEVER
+        && !timeline.has_fault_besides_alarms(connection.opened.saturating_sub(NOTICE_TIME)..at)
+        && !connection.plain.iter().any(is_cause);
+    let text = "was published by a worker or an idle client that its node has closed";
+    is_wrong.then(|| Violation::of_message(Check::GivenUp, last, text))
 }
 
 struct Publish<'a> {

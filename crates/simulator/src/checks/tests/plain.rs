@@ -153,6 +153,9 @@ fn a_job_is_removed_only_with_its_result() {
     assert_eq!(in_the_end(&removed(processed()).consumed(RESULT)), []);
     let crash = |history: History| history.fault(WORKER).then(Event::Ended(WORKER));
     assert_eq!(in_the_end(&crash(removed(processed()))), []);
+    let timed_out = processed().in_queue(Queue::Results).wait(1_500);
+    let kept = timed_out.dead_lettered(RESULT, HoldTimeout);
+    assert_eq!(in_the_end(&removed(kept.in_queue(Queue::Jobs))), []);
     let parked = || removed(processed()).wait(1_500);
     for early in [
         parked().consumed(RESULT),
@@ -172,13 +175,22 @@ fn an_ack_becomes_a_requeue_only_while_a_publish_before_it_waits() {
     };
     let stored = || waiting().copy_step(RESULT, Arrived);
     let redelivered = |history: History| history.in_queue(Queue::Jobs).steps(3, JOB, &[again(1)]);
-    redelivered(waiting().wait(1_500).given_up(RESULT, HoldTimeout)).violates(&[]);
+    redelivered(waiting().wait(1_500).given_up(RESULT, HoldTimeout)).violates(&[Check::Duplicate]);
     redelivered(waiting().then(Event::Closing(WORKER))).violates(&[]);
     redelivered(stored().then(Event::Closing(WORKER))).violates(&[Check::Duplicate]);
     let closed = waiting()
         .then(Event::Closing(WORKER))
         .then(Event::Closed(WORKER));
     redelivered(closed).violates(&[Check::Duplicate]);
+}
+
+#[test]
+fn a_hold_timeout_closes_neither_an_idle_publisher_nor_a_worker() {
+    let closed = |history: History, client| history.wait(1_500).then(Event::Failed(client));
+    let published = || History::of(Queue::Results).plain(1);
+    closed(published(), PUBLISHER).violates(&[]);
+    closed(published().copy_step(1, Arrived), PUBLISHER).violates(&[Check::GivenUp]);
+    closed(History::of(Queue::Jobs).processed(), WORKER).violates(&[Check::GivenUp]);
 }
 
 #[test]

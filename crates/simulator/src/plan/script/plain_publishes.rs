@@ -35,6 +35,16 @@ fn with_deferred_ack(name: &'static str, rest: &[Instruction]) -> Script {
     Script::new(name, Jobs, &[&start, rest].concat())
 }
 
+/// Returns a script that begins with a full queue of results, which has no consumer.
+fn with_full_results(name: &'static str, rest: &[Instruction]) -> Script {
+    let start = [
+        Do(CLIENT, Publish(LENGTH_LIMIT + 1)),
+        Expect(Arrivals(LENGTH_LIMIT + 1)),
+        wait(1),
+    ];
+    Script::new(name, Results, &[&start, rest].concat())
+}
+
 pub(super) fn all() -> Vec<Script> {
     vec![
         // A stop requeues the job, and keeps its result as a dead letter.
@@ -64,6 +74,45 @@ pub(super) fn all() -> Vec<Script> {
                 Expect(Deliveries(1)),
                 Use(Results),
                 Expect(Arrivals(1)),
+                Expect(Closes(0)),
+            ],
+        ),
+        // The publisher that has filled a queue has nothing waiting, and stays connected.
+        with_full_results("idle-at-hold-timeout", &[wait(3), Expect(Closes(0))]),
+        // A result that times out becomes a dead letter, and its job does not return.
+        with_full_results(
+            "result-at-hold-timeout",
+            &[
+                Use(Jobs),
+                Do(LEADER, Publish(1)),
+                Do(CLIENT, Consume),
+                Expect(Deliveries(1)),
+                Do(CLIENT, Process),
+                Use(DefaultDeadLetters),
+                Expect(Arrivals(1)),
+                Use(Jobs),
+                Expect(Messages(OTHER, 0)),
+                Expect(Deliveries(1)),
+                Expect(Closes(0)),
+            ],
+        ),
+        // A worker gets beyond its prefetch although nobody drains its results, as in a cycle.
+        with_full_results(
+            "worker-past-full-queue",
+            &[
+                Use(Jobs),
+                Do(LEADER, Publish(PREFETCH + 1)),
+                Do(CLIENT, Consume),
+                Expect(Deliveries(PREFETCH)),
+                Do(CLIENT, Process),
+                Do(CLIENT, Process),
+                Do(CLIENT, Process),
+                Do(CLIENT, Process),
+                Expect(Deliveries(PREFETCH + 1)),
+                Do(CLIENT, Process),
+                Expect(Messages(OTHER, 0)),
+                Use(DefaultDeadLetters),
+                Expect(Arrivals(PREFETCH + 1)),
                 Expect(Closes(0)),
             ],
         ),
