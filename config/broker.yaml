@@ -449,8 +449,9 @@ disk:
 # connections. The other keys need a restart.
 flow:
   # Longest time that a message waits for a full queue. It is then nacked. Without confirms, it
-  # goes to sluicemq.dead-letters, and its channel is closed with 406. This keeps two full queues
-  # from waiting for each other forever. A queue's hold-timeout overrides it. Scope: local.
+  # goes to sluicemq.dead-letters, and its channel is closed with 406 unless its connection has
+  # unacknowledged deliveries. This keeps two full queues from waiting for each other forever. A
+  # queue's hold-timeout overrides it. Scope: local.
   hold_timeout: 2m
   # Interval between log lines about a blocked channel. Scope: local.
   hold_notify_period: 5s
