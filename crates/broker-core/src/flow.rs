@@ -83,7 +83,7 @@ pub use client::{ClientFlow, SignalMode};
 pub use delivery_window::{DeliveryWindow, delivery_window_bytes};
 pub use disk_limit::{DiskDecision, DiskLimit, DiskPass, WorkerAllowance};
 pub use disk_weight::{DiskWeight, message_weight};
-pub use hold_timeout::{HoldTimeout, TimeoutAction, Waiter};
+pub use hold_timeout::{GivenUpSpace, HoldTimeout, TimeoutAction, Waiter};
 pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};
 pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,

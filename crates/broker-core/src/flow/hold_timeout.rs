@@ -39,13 +39,24 @@ pub enum TimeoutAction {
     Admit,
 }
 
+/// Whether the default dead-letter queue would take a message that is given up now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GivenUpSpace {
+    /// It would.
+    Free,
+    /// It is on, but has no space.
+    Full,
+    /// It is off.
+    Off,
+}
+
 /// The hold timeout of one queue.
 #[derive(Clone, Copy, Debug)]
 pub struct HoldTimeout {
     /// How long a message may wait.
     pub limit: Millis,
-    /// Whether the default dead-letter queue would take a message that is given up now.
-    pub keeps_given_up: bool,
+    /// The space for its messages in the default dead-letter queue.
+    pub space: GivenUpSpace,
 }
 
 impl HoldTimeout {
@@ -63,9 +74,12 @@ impl HoldTimeout {
         match waiter() {
             Waiter::CommitPart => TimeoutAction::Wait,
             Waiter::Refusable => TimeoutAction::Refuse,
-            Waiter::Plain { is_of_worker } if !is_of_worker => TimeoutAction::GiveUpAndClose,
-            Waiter::Plain { .. } if self.keeps_given_up => TimeoutAction::DeadLetter,
-            Waiter::Plain { .. } => TimeoutAction::Admit,
+            Waiter::Plain { is_of_worker } => match (is_of_worker, self.space) {
+                (true, GivenUpSpace::Free) => TimeoutAction::DeadLetter,
+                (true, GivenUpSpace::Full | GivenUpSpace::Off) => TimeoutAction::Admit,
+                (false, GivenUpSpace::Full) => TimeoutAction::Wait,
+                (false, GivenUpSpace::Free | GivenUpSpace::Off) => TimeoutAction::GiveUpAndClose,
+            },
         }
     }
 }
@@ -77,6 +91,7 @@ mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
+    use super::GivenUpSpace::{Free, Full, Off};
     use super::*;
 
     /// A queue, and the worker that takes its jobs and publishes to the next queue of a ring.
@@ -96,20 +111,20 @@ mod tests {
     #[test]
     fn only_a_message_that_has_waited_is_judged() {
         let plain = |is_of_worker| Waiter::Plain { is_of_worker };
-        for (waiter, keeps_given_up, action) in [
-            (Waiter::Refusable, true, TimeoutAction::Refuse),
-            (Waiter::Refusable, false, TimeoutAction::Refuse),
-            (Waiter::CommitPart, true, TimeoutAction::Wait),
-            (Waiter::CommitPart, false, TimeoutAction::Wait),
-            (plain(false), true, TimeoutAction::GiveUpAndClose),
-            (plain(false), false, TimeoutAction::GiveUpAndClose),
-            (plain(true), true, TimeoutAction::DeadLetter),
-            (plain(true), false, TimeoutAction::Admit),
+        for (waiter, space, action) in [
+            (Waiter::Refusable, Free, TimeoutAction::Refuse),
+            (Waiter::Refusable, Full, TimeoutAction::Refuse),
+            (Waiter::CommitPart, Free, TimeoutAction::Wait),
+            (Waiter::CommitPart, Off, TimeoutAction::Wait),
+            (plain(false), Free, TimeoutAction::GiveUpAndClose),
+            (plain(false), Full, TimeoutAction::Wait),
+            (plain(false), Off, TimeoutAction::GiveUpAndClose),
+            (plain(true), Free, TimeoutAction::DeadLetter),
+            (plain(true), Full, TimeoutAction::Admit),
+            (plain(true), Off, TimeoutAction::Admit),
         ] {
-            let timeout = HoldTimeout {
-                limit: Millis(100),
-                keeps_given_up,
-            };
+            let limit = Millis(100);
+            let timeout = HoldTimeout { limit, space };
             assert_eq!(timeout.judge(Millis(99), || waiter), TimeoutAction::Wait);
             assert_eq!(timeout.judge(Millis(100), || waiter), action);
         }
@@ -127,7 +142,7 @@ mod tests {
             capacity in 0..12usize,
             prefetch in 1..8usize,
             limit in 0..5u64,
-            keeps_at in prop::collection::vec(any::<bool>(), 1..8),
+            spaces in prop::collection::vec(prop::sample::select(vec![Free, Full, Off]), 1..8),
         ) {
             let jobs: usize = backlogs.iter().map(Vec::len).sum();
             let mut ring = Vec::from_iter(backlogs.into_iter().map(|ready| Stage {
@@ -138,7 +153,7 @@ mod tests {
             while ring.iter().any(|stage| stage.size() > 0) {
                 let timeout = HoldTimeout {
                     limit: Millis(limit),
-                    keeps_given_up: keeps_at[now as usize % keeps_at.len()],
+                    space: spaces[now as usize % spaces.len()],
                 };
                 for at in 0..ring.len() {
                     let next = (at + 1) % ring.len();
@@ -162,7 +177,7 @@ mod tests {
                             TimeoutAction::Admit => ring[next].ready.push_back(hops - 1),
                             TimeoutAction::DeadLetter => ended += 1,
                             TimeoutAction::Refuse | TimeoutAction::GiveUpAndClose => {
-                                ended += usize::from(timeout.keeps_given_up);
+                                ended += usize::from(timeout.space == Free);
                                 ring[at].ready.push_front(hops);
                                 ring[at].held.pop_front();
                                 continue;

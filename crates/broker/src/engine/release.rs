@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use broker_core::channel::PublishOutcome;
 use broker_core::dead_letter::GiveUpReason;
+use broker_core::flow::GivenUpSpace;
 use broker_core::queue::RemovalReason;
 use broker_core::{Millis, Timestamp};
 
@@ -138,11 +139,21 @@ impl Engine {
         turn.flush(self);
     }
 
+    fn given_up_space(&self, queue: &Queue) -> GivenUpSpace {
+        if !self.keeps_given_up(queue) {
+            GivenUpSpace::Off
+        } else if self.dead_letter_files.bytes() > self.context.flow.options.parked_disk_max_bytes {
+            GivenUpSpace::Full
+        } else {
+            GivenUpSpace::Free
+        }
+    }
+
     /// Gives up the messages that have waited too long for a queue. Returns whether the queue needs
     /// another check.
     pub(super) fn expire_parked(&self, queue: &Arc<Queue>, now: Timestamp) -> bool {
-        let keeps_given_up = self.keeps_given_up(queue);
-        let expired = (queue.admission).poll(&self.context, queue, now, keeps_given_up);
+        let space = self.given_up_space(queue);
+        let expired = queue.admission.poll(&self.context, queue, now, space);
         if expired.reason == GiveUpReason::HoldTimeout && !expired.messages.is_empty() {
             let each = expired.messages.iter().map(|parked| parked.load().messages);
             let messages: u64 = each.sum();

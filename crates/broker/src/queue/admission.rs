@@ -34,8 +34,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use broker_core::accounting::release;
 use broker_core::dead_letter::{DeadLetterBlock, GiveUpReason};
 use broker_core::flow::{
-    CapacityLimits, DiskLimit, DiskPass, Fullness, FullnessChange, OverfullLine, QueueSubject,
-    UnderfullLine,
+    CapacityLimits, DiskLimit, DiskPass, Fullness, FullnessChange, GivenUpSpace, OverfullLine,
+    QueueSubject, UnderfullLine,
 };
 use broker_core::queue::{ChannelId, QueueCounts, RemovalReason};
 use broker_core::settings::{Overflow, QueueSettings};
@@ -932,13 +932,13 @@ impl AdmissionControl {
     }
 
     /// Runs the checks that depend only on time, and removes the messages that have waited too
-    /// long. `keeps_given_up` says whether the default dead-letter queue would take them.
+    /// long.
     pub(crate) fn poll(
         &self,
         context: &QueueContext,
         queue: &Queue,
         now: Timestamp,
-        keeps_given_up: bool,
+        space: GivenUpSpace,
     ) -> ExpiredWaits {
         let mut state = self.state();
         #[cfg(debug_assertions)]
@@ -958,7 +958,7 @@ impl AdmissionControl {
         }
         state.retries.is_check_due = true;
         let home_timeout = state.check_home(context, queue);
-        let overdue = state.take_overdue(context, queue.id, now, home_timeout, keeps_given_up);
+        let overdue = state.take_overdue(context, queue.id, now, home_timeout, space);
         self.set_flags(&state);
         let again = !state.wait_list.is_empty()
             || state.fullness.has_unreported_change()

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use broker_core::flow::{HoldTimeout, TimeoutAction, Waiter};
+use broker_core::flow::{GivenUpSpace, HoldTimeout, TimeoutAction, Waiter};
 use broker_core::metadata::QueueId;
 use broker_core::queue::ChannelId;
 use broker_core::{Millis, Timestamp};
@@ -41,7 +41,7 @@ impl AdmissionState {
         queue: QueueId,
         now: Timestamp,
         home_timeout: Option<Millis>,
-        keeps_given_up: bool,
+        space: GivenUpSpace,
     ) -> Overdue {
         let (alarms, mut overdue) = (&context.flow.alarms, Overdue::default());
         if alarms.any() {
@@ -52,15 +52,19 @@ impl AdmissionState {
         let earliest = alarms.cleared_at().max(self.waited_for_disk_at);
         let waited = |since: Timestamp| now.since(since.max(earliest));
         if let Some(timeout) = home_timeout {
-            overdue.messages = self
-                .wait_list
-                .take_heads(|head| waited(head.since) >= timeout && !head.is_commit_part());
+            let must_stay = |head: &ParkedPublish| {
+                head.is_commit_part()
+                    || space == GivenUpSpace::Full && head.plain_publisher().is_some()
+            };
+            let is_overdue =
+                |head: &ParkedPublish| waited(head.since) >= timeout && !must_stay(head);
+            overdue.messages = self.wait_list.take_heads(is_overdue);
             return overdue;
         }
         let default_ms = context.flow.options.hold_timeout_ms;
         let timeout = HoldTimeout {
             limit: Millis(self.hold_timeout_ms.unwrap_or(default_ms)),
-            keeps_given_up,
+            space,
         };
         // One answer for each connection, because its acks go on meanwhile.
         let mut workers = BTreeMap::new();
