@@ -12,6 +12,7 @@ mod replies;
 mod requests;
 pub(crate) mod scripted;
 mod topology;
+pub(crate) mod ttl_changes;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -57,6 +58,8 @@ pub(crate) enum Role {
     Administrator(Site),
     /// Restarts what waits for an operator in this virtual host, after the faults.
     Caretaker(Site),
+    /// Changes the TTL of [`Queue::Backlog`].
+    TtlChanger,
     Backup,
 }
 
@@ -72,6 +75,7 @@ impl Role {
             Self::Prober | Self::Administrator(_) | Self::Caretaker(_) => Queue::Stage(0),
             Self::Topology | Self::Backup => Queue::Routed,
             Self::Discarder => Queue::Scheduled,
+            Self::TtlChanger => Queue::Backlog,
         }
     }
 
@@ -97,6 +101,7 @@ impl fmt::Display for Role {
             Self::Topology => f.write_str("changes the topology"),
             Self::Administrator(_) => f.write_str("changes the pipeline"),
             Self::Caretaker(_) => f.write_str("looks after the pipeline"),
+            Self::TtlChanger => f.write_str("changes a TTL"),
             Self::Backup => f.write_str("takes backups"),
         }
     }
@@ -117,6 +122,7 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
     }
     roles.extend(plan.pipeline.iter().flat_map(pipeline_roles));
     roles.extend(plan.takes_backups().then_some(Role::Backup));
+    roles.extend(plan.changes_ttl.then_some(Role::TtlChanger));
     roles
 }
 
@@ -261,7 +267,7 @@ impl Workload {
         match role {
             Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
             Role::Prober => !self.is_probing(),
-            Role::Discarder | Role::Purger(_) => self.is_finishing(),
+            Role::Discarder | Role::Purger(_) | Role::TtlChanger => self.is_finishing(),
             Role::Caretaker(_) => self.state.with(|state| state.is_pipeline_drained),
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
             Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
@@ -312,6 +318,9 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     let retry_after = workload.stretch(RECONNECT_AFTER_ERROR);
     if role == Role::Backup {
         return backup::take(&broker, workload).await;
+    }
+    if role == Role::TtlChanger {
+        return ttl_changes::make_one(&broker, workload).await;
     }
     if let (Role::Caretaker(site), Some(pipeline)) = (role, &plan.pipeline) {
         let ended = caretaker::run(&broker, workload, pipeline, site).await;
@@ -374,7 +383,9 @@ async fn play(
         Role::Administrator(_) => {
             administrator::run(connection, broker, workload, pipeline()).await
         }
-        Role::Backup | Role::Caretaker(_) => unreachable!("it has no connection"),
+        Role::Backup | Role::Caretaker(_) | Role::TtlChanger => {
+            unreachable!("it has no connection")
+        }
     }
 }
 

@@ -7,6 +7,7 @@ mod announcements;
 mod conditions;
 mod contents;
 mod driver;
+mod expiries;
 mod finale;
 mod health;
 mod resize;
@@ -67,6 +68,9 @@ pub(crate) fn run(plan: Arc<Plan>) -> bool {
 fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
     let mut status = set_up(cluster)?;
+    if plan.changes_ttl {
+        wait_for(cluster, expiries::is_ttl_logged)?;
+    }
     for role in clients::roles(&plan) {
         cluster.add_client(role);
     }
@@ -128,6 +132,9 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
         });
         wait_for(cluster, is_empty)?;
     }
+    if plan.changes_ttl {
+        wait_for(cluster, expiries::compare_expiries)?;
+    }
     if plan.finale == Finale::ForgetTwoNodes {
         finale::forget_two_nodes(cluster)?;
     }
@@ -140,6 +147,9 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     history::record(Event::Drained);
     if plan.finale == Finale::RestoreAll {
         finale::restore_all(cluster)?;
+        if plan.changes_ttl {
+            wait_for(cluster, expiries::compare_expiries)?;
+        }
     }
     Ok(())
 }

@@ -38,6 +38,8 @@ pub(crate) enum Check {
     StuckDelivery,
     /// In the end, all members have the same messages and metadata
     MembersEqual,
+    /// On every member, a message has the TTL that was in force when it was enqueued
+    Expiry,
     /// After the faults, every node knows what each other node has announced
     Announced,
     /// Every confirmed message is consumed or dead-lettered

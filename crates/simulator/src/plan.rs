@@ -40,6 +40,9 @@ const GROUPS_FOR_OTHER_SIZES: u32 = 5;
 /// The share of the seeds that keep a minority of the nodes broken.
 const SICK_MINORITY_SHARE: f64 = 0.04;
 
+/// The share of the seeds without a scenario that change a TTL.
+const TTL_CHANGES_SHARE: f64 = 0.3;
+
 /// What makes a run costlier than the others. A run has at most one of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Load {
@@ -106,6 +109,8 @@ pub(crate) struct Plan {
     pub(crate) episodes: Vec<Episode>,
     /// The kinds of the episodes' faults.
     pub(crate) fault_kinds: Vec<FaultKind>,
+    /// Whether an operator keeps changing the TTL of [`Queue::Backlog`].
+    pub(crate) changes_ttl: bool,
     pub(crate) finale: Finale,
     pub(crate) scenario: Option<Scenario>,
     pub(crate) course: Course,
@@ -134,6 +139,9 @@ impl fmt::Display for Plan {
         }
         if let Some(bytes) = self.default_queue_bytes {
             write!(f, "; default dead-letter queue of {bytes} bytes")?;
+        }
+        if self.changes_ttl {
+            f.write_str("; TtlChanges")?;
         }
         if let Some(scenario) = self.scenario {
             write!(f, "; scenario {scenario:?}")?;
@@ -250,6 +258,7 @@ impl Plan {
             pipeline,
             episodes,
             fault_kinds,
+            changes_ttl: false,
             finale: choices.weighted(&[
                 (10, Finale::Nothing),
                 (10 * usize::from(may_forget), Finale::ForgetTwoNodes),
@@ -286,6 +295,9 @@ impl Plan {
             return script::sick_minority::plan(choices);
         }
         dead_letters::apply(&mut plan, choices, may_lose_data);
+        plan.changes_ttl = plan.scenario.is_none()
+            && plan.queues.contains(&Queue::Backlog)
+            && choices.chance(TTL_CHANGES_SHARE);
         plan
     }
 

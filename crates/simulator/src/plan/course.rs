@@ -69,6 +69,7 @@ impl Plan {
             pipeline: None,
             episodes: Vec::new(),
             fault_kinds: Vec::new(),
+            changes_ttl: false,
             finale: Finale::Nothing,
             scenario: None,
             course,
