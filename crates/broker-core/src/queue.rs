@@ -30,6 +30,7 @@
 //! The module `work` describes scheduled messages, deduplication, groups and delivery rates.
 
 mod absent;
+mod arrival_rules;
 mod batch_delivery;
 mod consumer;
 mod controls;
@@ -66,6 +67,7 @@ mod work;
 mod tests;
 
 pub use absent::ABSENT;
+pub use arrival_rules::ArrivalRules;
 pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
 pub use delivery_history::HISTORIES_KEPT_MAX;

@@ -412,6 +412,8 @@ impl Broker {
                 }
             };
             let staging = node.engine.new_staging(number, group);
+            let rule_table = Arc::clone(&node.context().rule_table);
+            staging.set_epilogue(move |batch| rule_table.add_to(number, batch));
             delay.watch(&staging);
             staging
         });

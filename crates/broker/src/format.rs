@@ -15,6 +15,7 @@ pub(crate) mod divergence_file;
 pub mod fuzz;
 pub(crate) mod ids;
 pub(crate) mod journal_index;
+pub(crate) mod logged_rules;
 pub(crate) mod message_ref;
 pub(crate) mod message_view;
 pub(crate) mod outcome;

@@ -18,6 +18,7 @@ pub(crate) mod completion;
 pub(crate) mod leadership;
 mod pending_removals;
 pub(crate) mod republish_progress;
+pub(crate) mod rule_table;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -138,8 +138,8 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 
     /// Returns the entry that the leader of `term` appends for a batch with an id, unless that is the
-    /// batch itself. Its id and its checksum must stay valid.
-    fn stamp(_payload: &[u8], _term: u64) -> Option<Bytes> {
+    /// batch itself. Its id and its checksum must stay valid. This must not propose.
+    fn stamp(&self, _payload: &[u8], _term: u64) -> Option<Bytes> {
         None
     }
 

@@ -31,6 +31,7 @@ pub const IN_FLIGHT_FULL_MAX: usize = 64;
 /// The minimum capacity of a new batch, so that its first commands cause no reallocation.
 const BUFFER_BYTES_MIN: usize = 512;
 
+type Epilogue = Box<dyn Fn(&mut Vec<u8>) + Send + Sync>;
 type Refused<C> = Box<dyn Fn(Batch<C>, &str) + Send + Sync>;
 
 /// Collects the commands for one group into batches.
@@ -55,6 +56,7 @@ struct StagingState<C> {
     refused: Vec<(Batch<C>, String)>,
     /// Reduced by each context that is staged.
     awaited: Option<Arc<Countdown>>,
+    epilogue: Option<Epilogue>,
 }
 
 /// Holds the staging lock for several commands. Dropping it proposes the batches that are due.
@@ -93,6 +95,7 @@ impl<C: Send + 'static> Staging<C> {
             full: VecDeque::new(),
             refused: Vec::new(),
             awaited: None,
+            epilogue: None,
         };
         let staging = Arc::new(Self {
             group,
@@ -151,6 +154,12 @@ impl<C: Send + 'static> Staging<C> {
     /// Subtracts the contexts that are staged from now on from `awaited`.
     pub(crate) fn count_contexts(&self, awaited: Arc<Countdown>) {
         self.state.lock().awaited = Some(awaited);
+    }
+
+    /// Has `epilogue` called with each batch that gets no more commands, so that it can add to it.
+    /// It is called under the staging lock.
+    pub fn set_epilogue(&self, epilogue: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) {
+        self.state.lock().epilogue = Some(Box::new(epilogue));
     }
 
     /// Returns the group that the commands are proposed to.
@@ -271,6 +280,9 @@ impl<C> StagingState<C> {
 
     /// Takes the current batch, and starts the next one.
     fn cut(&mut self) -> Batch<C> {
+        if let Some(epilogue) = &self.epilogue {
+            epilogue(&mut self.buffer);
+        }
         let capacity = next_capacity(self.buffer.len());
         let mut buffer = mem::replace(&mut self.buffer, Vec::with_capacity(capacity));
         // The payload stays in memory as long as any of its items, so it must not have much spare

@@ -10,6 +10,7 @@ use crate::settings::{
 };
 use crate::time::{Millis, Timestamp};
 
+use super::arrival_rules;
 use super::consumer::Pause;
 use super::consumer::slots::NO_LIMIT;
 use super::entry::EntryId;
@@ -144,18 +145,21 @@ impl QueueRules {
     }
 
     /// Returns when a message expires, given its arrival time `now` and its own expiry time.
-    ///
-    /// A TTL of 0 expires one millisecond later. Until then a waiting consumer can receive the
-    /// message, as in RabbitMQ.
-    // rabbitmq: queues, ttl and expiry
     pub(super) fn expiry(&self, now: Timestamp, own: Option<Timestamp>) -> Option<Timestamp> {
-        let by_queue =
-            (self.ttl_ms != NO_LIMIT).then(|| Timestamp(now.0.saturating_add(self.ttl_ms)));
-        let earliest = match (own, by_queue) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
-        };
-        earliest.map(|at| at.max(Timestamp(now.0.saturating_add(1))))
+        arrival_rules::expiry(self.ttl(), now, own)
+    }
+
+    #[inline]
+    fn ttl(&self) -> Option<Millis> {
+        (self.ttl_ms != NO_LIMIT).then_some(Millis(self.ttl_ms))
+    }
+
+    /// Sets the message TTL, and returns the previous one.
+    #[inline]
+    pub(super) fn replace_ttl(&mut self, ttl: Option<Millis>) -> Option<Millis> {
+        let previous = self.ttl();
+        self.ttl_ms = ttl.map_or(NO_LIMIT, |ttl| ttl.0);
+        previous
     }
 
     /// Returns whether a return with this cause increments the delivery count.

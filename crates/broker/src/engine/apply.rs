@@ -33,6 +33,7 @@ use crate::format::batch::{
 };
 use crate::format::delivery_state::{DeliveryState, RequeueState};
 use crate::format::ids::{entry_id, group_of, ordinal};
+use crate::format::logged_rules::LoggedRules;
 use crate::format::message_ref::ResidentBatch;
 use crate::format::outcome::QUEUE_DELETED;
 use crate::format::placements::MessagesByQueue;
@@ -52,6 +53,7 @@ struct AppliedBatch<'a> {
     now: Timestamp,
     resident: &'a Arc<ResidentBatch>,
     blobs: &'a [BlobSpan],
+    rules: Option<LoggedRules<'a>>,
 }
 
 /// The parsed contents of a committed batch.
@@ -75,6 +77,7 @@ struct BatchContents<'a> {
     removals: Vec<(QueueId, RemovalRequest, IdList<'a>)>,
     /// The other removals of replicated queues, which ordered groups may be waiting for.
     settled: Vec<(QueueId, IdList<'a>)>,
+    rules: Option<LoggedRules<'a>>,
 }
 
 impl<'a> BatchContents<'a> {
@@ -246,6 +249,7 @@ impl Engine {
             commanded_streams,
             removals,
             settled,
+            rules,
         } = contents;
         for (queue, entries) in settled {
             if let Some(queue) = self.context.queue(queue) {
@@ -297,6 +301,7 @@ impl Engine {
             now,
             resident: &batch,
             blobs: &blobs,
+            rules,
         };
         let enqueue = |queue: &Arc<Queue>, run, rejected: &mut Vec<usize>| {
             self.enqueue_runs(queue, &applied, run, rejected);
@@ -390,9 +395,11 @@ impl Engine {
         rejected: &mut Vec<usize>,
     ) {
         let mut deferred = Deferred::default();
+        let rules = batch.rules.map(|rules| rules.of(queue.id.0));
         let rows = runs.clone().map(|new| IncomingRun {
             first_id: Some(entry_id(batch.index, new.ordinals.start)),
             meta: &new.meta,
+            rules,
             blobs: &batch.blobs[new.ordinals.clone()],
         });
         queue.enqueue(
@@ -502,6 +509,7 @@ impl Engine {
         entry: &'a CommittedEntry,
         publishes: usize,
     ) -> Result<BatchContents<'a>, BatchError> {
+        let mut commands = BatchCommands::of(&entry.payload)?;
         let mut contents = BatchContents {
             placements: MessagesByQueue::default(),
             blobs: Vec::with_capacity(publishes),
@@ -513,8 +521,8 @@ impl Engine {
             commanded_streams: Vec::new(),
             removals: Vec::new(),
             settled: Vec::new(),
+            rules: commands.rules(),
         };
-        let mut commands = BatchCommands::of(&entry.payload)?;
         let is_replicated = group_of(stream).is_some_and(|group| self.replicates(group));
         while let Some(command) = commands.next() {
             match command? {

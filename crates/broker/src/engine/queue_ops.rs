@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::metadata::{GroupId, QueueId};
-use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
+use broker_core::queue::{ArrivalRules, ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
 use broker_core::settings::QueueSettings;
 use storage::StorageError;
 
@@ -160,6 +160,8 @@ impl Engine {
 
     /// Applies new settings to a queue.
     pub(crate) fn reconfigure(&self, queue: &Arc<Queue>, settings: &QueueSettings) {
+        self.context
+            .set_arrival_rules(queue, ArrivalRules::of(settings));
         queue.admission.reconfigure(&self.context, queue, settings);
         if let Some(peers) = self.context.peers() {
             peers.limits_changed(queue);
@@ -167,8 +169,7 @@ impl Engine {
         // The entry stays locked, so that whoever sees the new limits also finds the time of the change.
         let changed_at = self.rejecting_limit_changed_at.entry(queue.id);
         let limits = queue.rejecting_limits();
-        // Followers need the rules too: they use them to compute the expiry of messages, and may
-        // become the leader.
+        // Followers need the rules too: they read the keys of messages, and may become the leader.
         queue.set_rules(settings);
         if queue.rejecting_limits() == limits {
             drop(changed_at);

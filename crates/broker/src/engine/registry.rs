@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 
 use broker_core::ExchangeName;
 use broker_core::metadata::{GroupId, QueueId, QueueRecord};
+use broker_core::queue::ArrivalRules;
 use broker_core::settings::{QueueKind, QueueSettings};
 use cluster::NodeId;
 use storage::{LogStreamId, StoreId};
@@ -44,6 +45,8 @@ impl Engine {
     pub(crate) fn new_queue(&self, record: &QueueRecord) -> Queue {
         let role = QueueRole::of(record, &self.context.flow.memory);
         let queue = Queue::new(record, role, self.driver_of(record));
+        let rules = ArrivalRules::of(&record.settings);
+        self.context.set_arrival_rules(&queue, rules);
         if record.settings.work.is_some() {
             queue.limit_first_deliveries(&self.context);
         }
@@ -159,6 +162,8 @@ impl Engine {
         };
         self.context.observe(id, || QueueEvent::Deleted);
         self.context.changes.invalidate();
+        self.context
+            .set_arrival_rules(&queue, ArrivalRules::default());
         self.rejecting_limit_changed_at.remove(&id);
         if !queue.is_delay_store() {
             let (_, traffic) = queue.local_stats();

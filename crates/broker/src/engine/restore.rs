@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{Entry, EntryId};
+use broker_core::queue::{ArrivalRules, Entry, EntryId};
 use storage::{ReplayedRecord, StorageError};
 
 use super::Engine;
@@ -44,6 +44,8 @@ pub(crate) fn restore_queue(engine: &Engine, queue: &Queue, checkpoint: QueueChe
 struct LoggedRun<'a> {
     batch: &'a Arc<ResidentBatch>,
     meta: &'a EntryMeta,
+    /// `None` if the batch was logged without rules. The queue's present ones then apply.
+    rules: Option<ArrivalRules>,
     first_id: EntryId,
     messages: &'a [LoggedMessage<'a>],
 }
@@ -76,11 +78,13 @@ fn restore_run(
     state: &mut StateGuard<'_>,
     run: &LoggedRun<'_>,
 ) -> Result<(), StorageError> {
-    let LoggedRun { batch, meta, .. } = *run;
+    let LoggedRun {
+        batch, meta, rules, ..
+    } = *run;
     let expiration = meta.expires_at.map(|at| at.since(meta.published_at));
     let reads_attributes = queue.reads_attributes(state, meta);
     for (LoggedMessage { blob, at, len }, id) in run.messages.iter().zip(run.first_id.0..) {
-        let read = reads_attributes.then(|| Queue::attributes_of(state, meta, blob));
+        let read = reads_attributes.then(|| Queue::attributes_of(state, meta, rules, blob));
         let ttl_start = read.as_ref().map_or(meta.published_at, |read| {
             restored_ttl_start(read.attributes.due, meta.published_at)
         });
@@ -98,7 +102,10 @@ fn restore_run(
             bytes,
             priority: meta.priority,
             persistent: meta.persistent,
-            expires_at: state.machine.expiry(ttl_start, expiration),
+            expires_at: match rules {
+                Some(rules) => rules.expiry(ttl_start, expiration),
+                None => state.machine.expiry(ttl_start, expiration),
+            },
             delivery_count: meta.delivery_count,
             acquired_count: meta.acquired_count,
         };
@@ -193,6 +200,7 @@ pub(crate) fn restore_batch(
                     let run = LoggedRun {
                         batch: &batch,
                         meta: &meta,
+                        rules: commands.rules().map(|rules| rules.of(target)),
                         first_id,
                         messages: &messages,
                     };

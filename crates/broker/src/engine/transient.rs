@@ -92,6 +92,7 @@ impl TransientBatch {
                 let rows = run.iter().map(|row| IncomingRun {
                     first_id: None,
                     meta: &row.meta,
+                    rules: None,
                     blobs: &self.blobs[row.messages.clone()],
                 });
                 let base = queue.enqueue(&engine.context, now, &batch, rows, &mut deferred);

@@ -154,6 +154,7 @@ mod tests {
         let arrivals = IncomingRun {
             first_id: None,
             meta: &EntryMeta::default(),
+            rules: None,
             blobs: &blobs,
         };
         let now = Timestamp(1_000);

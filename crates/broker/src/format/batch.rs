@@ -7,7 +7,8 @@
 //! parses a message.
 //!
 //! ```text
-//! batch     = version u8 · command* · stamp, in versions 6 and 9 · trailer, in versions 5, 6 and 9
+//! batch     = version u8 · command* · rules, if bit 7 of the version is set (see `logged_rules`)
+//!           · stamp, in versions 6 and 9 · trailer, in versions 5, 6 and 9
 //! stamp     = time of building u64 · term of the leader u64 · leader's time minus that time i64
 //! trailer   = node u64 · epoch u64 · sequence number u64 · CRC-32C of all that precedes u32
 //! publish   = 1 · meta · targets u16 · queue id u64 * targets · blob length u32 · blob
@@ -37,7 +38,8 @@
 //! command 9 and the delivery state *maybe delivered*. Version 5 adds the trailer. Version 6 adds the
 //! stamp, command 10 and the notes in command 9. Version 7 is version 6 without a stamp and a trailer.
 //! Version 8 adds command 11, which replaces command 4, and version 9 is version 8 with a stamp and a trailer.
-//! A batch has the lowest version that covers its contents.
+//! A batch has the lowest version that covers its contents. Any version can have rules. Releases up to 0.5.0
+//! neither write nor read those, and their messages get the rules that their queue has when they are read.
 //!
 //! The leader that appends a batch *stamps* it. Readers move the times of its messages onto that
 //! leader's clock, and ignore a requested removal or an intent of another term.
@@ -53,6 +55,7 @@ use cluster::{NodeId, RequestId};
 use super::delivery_intent::DeliveryIntent;
 use super::delivery_state::{DELIVERY_STATE_BYTES, DeliveryState, RequeueState};
 use super::ids::entry_id;
+use super::logged_rules::{self, LoggedRules, RulesByQueue};
 use super::message_view::MessageView;
 use super::routing_key::RoutingKey;
 use super::work_notes;
@@ -77,6 +80,8 @@ const BATCH_VERSION_WITH_NOTES: u8 = 7;
 const BATCH_VERSION_WITH_INTENTS: u8 = 8;
 /// The same, with a stamp and an id.
 const BATCH_VERSION_WITH_INTENTS_AND_STAMP: u8 = 9;
+/// The bit of the first byte that says that the batch has [`LoggedRules`].
+const HAS_RULES: u8 = 0x80;
 const STAMP_BYTES: usize = 24;
 const TRAILER_BYTES: usize = 28;
 /// The CRC-32C of any bytes that end with their own.
@@ -122,8 +127,8 @@ const BLOB_RAW_KEY: u8 = 8;
 pub(crate) struct EntryMeta {
     pub(crate) persistent: bool,
     pub(crate) priority: Option<u8>,
-    /// When the broker accepted the message. After a restart, the queue's message TTL counts from
-    /// this time.
+    /// When the broker accepted the message. On a follower and in a replay, the queue's message TTL
+    /// counts from this time.
     pub(crate) published_at: Timestamp,
     /// The expiry from the message's `expiration` property. The queue applies its own TTL
     /// separately.
@@ -417,15 +422,44 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, queue: u64, decisions: &KeyDecisions) 
     out.extend(list.into_iter().flat_map(u64::to_le_bytes));
 }
 
+/// Appends the rules of a batch's queues. No command can follow.
+pub(crate) fn put_rules(out: &mut Vec<u8>, rows: &RulesByQueue) {
+    if let Some(version) = out.first_mut() {
+        *version |= HAS_RULES;
+        logged_rules::put(out, rows);
+    }
+}
+
+/// Returns the rules of a batch, if it has any.
+pub(crate) fn rules(batch: &[u8]) -> Option<LoggedRules<'_>> {
+    BatchCommands::of(batch).ok()?.rules
+}
+
+/// Returns a copy of a batch with other rules, or `None` unless it has rules, a stamp and the right checksum.
+pub(crate) fn with_other_rules(batch: &[u8], rows: &RulesByQueue) -> Option<Bytes> {
+    let commands = BatchCommands::of(batch).ok()?;
+    if commands.rules.is_none() || !has_stamp(batch[0]) || storage::crc32c(batch) != CRC_RESIDUE {
+        return None;
+    }
+    let mut out = commands.batch.to_vec();
+    logged_rules::put(&mut out, rows);
+    out.reserve_exact(STAMP_BYTES + TRAILER_BYTES);
+    out.extend_from_slice(&batch[batch.len() - STAMP_BYTES - TRAILER_BYTES..batch.len() - 4]);
+    out.put_u32_le(storage::crc32c(&out));
+    Some(out.into())
+}
+
 /// Ends a batch with its stamp, its id and its checksum. `term` is the term in which this node leads the
 /// batch's group, or 0.
 pub(crate) fn with_request_id(batch: Bytes, id: RequestId, term: u64, now: Timestamp) -> Bytes {
     let mut batch = Vec::from(batch);
     if let Some(version) = batch.first_mut() {
-        *version = match *version {
+        let has_rules = *version & HAS_RULES;
+        *version = match *version & !HAS_RULES {
             BATCH_VERSION_WITH_INTENTS => BATCH_VERSION_WITH_INTENTS_AND_STAMP,
             _ => BATCH_VERSION_WITH_STAMP,
         };
+        *version |= has_rules;
     }
     batch.reserve_exact(STAMP_BYTES + TRAILER_BYTES);
     batch.extend(
@@ -460,6 +494,8 @@ pub(crate) fn without_queues(
     if has_trailer(batch) {
         out.extend_from_slice(&batch[start..batch.len() - 4]);
         out.put_u32_le(storage::crc32c(&out));
+    } else {
+        out.extend_from_slice(&batch[start..]);
     }
     Ok(out.into())
 }
@@ -491,14 +527,16 @@ pub(crate) fn stamp(batch: &[u8], term: u64, now: Timestamp) -> Option<Bytes> {
 
 fn has_stamp(version: u8) -> bool {
     matches!(
-        version,
+        version & !HAS_RULES,
         BATCH_VERSION_WITH_STAMP | BATCH_VERSION_WITH_INTENTS_AND_STAMP
     )
 }
 
 fn has_trailer(batch: &[u8]) -> bool {
     let version = batch.first();
-    version.is_some_and(|version| *version == BATCH_VERSION_WITH_ID || has_stamp(*version))
+    version.is_some_and(|version| {
+        *version & !HAS_RULES == BATCH_VERSION_WITH_ID || has_stamp(*version)
+    })
 }
 
 /// Returns the CRC-32C that the whole batch must have, if it has a trailer.
@@ -678,32 +716,46 @@ pub(crate) struct BatchCommands<'a> {
     /// The term of the leader that has stamped the batch, or 0.
     term: u64,
     clock_offset_ms: i64,
+    rules: Option<LoggedRules<'a>>,
 }
 
 impl<'a> BatchCommands<'a> {
     pub(crate) fn of(batch: &'a [u8]) -> Result<Self, BatchError> {
-        let end_bytes = match batch.first() {
-            Some(
-                &(BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES
-                | BATCH_VERSION_WITH_NOTES
-                | BATCH_VERSION_WITH_INTENTS),
-            )
-            | None => 0,
-            Some(&BATCH_VERSION_WITH_ID) => TRAILER_BYTES,
-            Some(&version) if has_stamp(version) => STAMP_BYTES + TRAILER_BYTES,
-            Some(&version) => return Err(BatchError::Version(version)),
+        let first = batch.first().copied().unwrap_or(BATCH_VERSION);
+        let end_bytes = match first & !HAS_RULES {
+            BATCH_VERSION..=BATCH_VERSION_WITH_WORK_QUEUES
+            | BATCH_VERSION_WITH_NOTES
+            | BATCH_VERSION_WITH_INTENTS => 0,
+            BATCH_VERSION_WITH_ID => TRAILER_BYTES,
+            version if has_stamp(version) => STAMP_BYTES + TRAILER_BYTES,
+            _ => return Err(BatchError::Version(first)),
         };
         if batch.len() <= end_bytes {
             return Err(BatchError::Truncated(batch.len()));
         }
         let [_, term, clock_offset_ms] = stamp_of(batch).unwrap_or_default();
+        let mut commands = &batch[..batch.len() - end_bytes];
+        let mut rules = None;
+        if first & HAS_RULES != 0 {
+            let (rest, logged) = LoggedRules::split_from(commands)
+                .filter(|(rest, _)| !rest.is_empty())
+                .ok_or(BatchError::Truncated(batch.len()))?;
+            (commands, rules) = (rest, Some(logged));
+        }
         Ok(Self {
-            batch: &batch[..batch.len() - end_bytes],
+            batch: commands,
             at: 1,
             publish_head: &[],
             term,
             clock_offset_ms: clock_offset_ms.cast_signed(),
+            rules,
         })
+    }
+
+    /// Returns the rules of the batch, if it has any.
+    #[inline]
+    pub(crate) fn rules(&self) -> Option<LoggedRules<'a>> {
+        self.rules
     }
 
     /// If the next command is a publish with the same meta and targets as the last one, consumes it

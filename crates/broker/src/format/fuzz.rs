@@ -158,7 +158,7 @@ pub(crate) fn valid_batch() -> Vec<u8> {
     batch
 }
 
-/// Returns valid inputs: a batch and a checkpoint.
+/// Returns valid inputs: a batch, a checkpoint, and a batch with rules.
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut checkpoint_state = CheckpointState::default();
     for id in [3, 4, 9, 20] {
@@ -170,5 +170,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     );
     let mut checkpoint = Vec::new();
     checkpoint_state.write(2, &mut checkpoint);
-    vec![valid_batch(), checkpoint]
+    let rules = broker_core::queue::ArrivalRules {
+        ttl: Some(broker_core::Millis(7)),
+        key_source: 1,
+    };
+    let mut with_rules = valid_batch();
+    batch::put_rules(&mut with_rules, &[(1, rules)].into());
+    vec![valid_batch(), checkpoint, with_rules]
 }

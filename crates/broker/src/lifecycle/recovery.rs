@@ -30,6 +30,7 @@
 use std::sync::Arc;
 
 use broker_core::metadata::{ExchangeRecord, MetadataEvent, QueueId, QueueRecord};
+use broker_core::queue::ArrivalRules;
 use rustc_hash::{FxHashMap, FxHashSet};
 use storage::{Checkpoints, Recovery, Replayed, ReplayedRecord, StoreId};
 
@@ -302,7 +303,10 @@ fn replay_metadata(
             }
             // The queue's segments are dropped at the end of recovery.
             MetadataEvent::QueueDeleted { record, .. } => {
-                node.context().queues.remove(record.id);
+                if let Some(queue) = node.context().queues.remove(record.id) {
+                    node.context()
+                        .set_arrival_rules(&queue, ArrivalRules::default());
+                }
                 node.context().observe(record.id, || QueueEvent::Deleted);
             }
             MetadataEvent::QueueReconfigured { record } => {

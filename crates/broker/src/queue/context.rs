@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 
 use broker_core::Refusal;
 use broker_core::metadata::{ConnectionId, Metadata, QueueId};
+use broker_core::queue::ArrivalRules;
 use bytes::Bytes;
 use dashmap::DashMap;
 use parking_lot::Mutex;
@@ -47,6 +48,7 @@ use crate::format::divergence_file::Divergence;
 use crate::format::message_ref::{LoadedBlob, MessageRef};
 use crate::log::GroupLogs;
 use crate::log::leadership::GroupLeadership;
+use crate::log::rule_table::RuleTable;
 use crate::resources::write_backlog::WriteBacklog;
 use crate::stats::Stats;
 use crate::stats::incidents::{Incident, IncidentKind};
@@ -59,6 +61,7 @@ pub(crate) struct QueueContext {
     /// Declared first, so that its threads have stopped before the other fields are dropped.
     pub(crate) storage: Storage,
     pub(crate) groups: GroupLogs,
+    pub(crate) rule_table: Arc<RuleTable>,
     pub(crate) leaders: GroupLeadership,
     pub(crate) queues: QueueMap,
     pub(crate) changes: QueueChanges,
@@ -108,6 +111,14 @@ impl QueueContext {
     pub(crate) fn follow_metadata(&self, metadata: &Metadata) {
         self.stats.audit.update(metadata);
         self.seals.update(metadata);
+        self.rule_table.update(metadata);
+    }
+
+    /// Sets the rules that this node logs with the messages of a queue from now on.
+    pub(crate) fn set_arrival_rules(&self, queue: &Queue, rules: ArrivalRules) {
+        if let Some(group) = queue.driver.group() {
+            self.rule_table.set(group, queue.id, rules);
+        }
     }
 
     pub(crate) fn new(
@@ -123,6 +134,7 @@ impl QueueContext {
             storage,
             cold_reads: ColdReads::default(),
             groups: GroupLogs::default(),
+            rule_table: Arc::default(),
             leaders: GroupLeadership::default(),
             queues: QueueMap::default(),
             changes: QueueChanges::default(),

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use broker_core::queue::{EnqueueRun, EntryId, QueueCounts};
+use broker_core::queue::{ArrivalRules, EnqueueRun, EntryId, QueueCounts};
 use broker_core::queue_forecast::MessageVolume;
 use broker_core::settings::QueueKind;
 use broker_core::{Millis, Timestamp};
@@ -20,6 +20,8 @@ pub(crate) struct IncomingRun<'a> {
     /// The id of the first message, which the others follow. `None` if the queue assigns the ids.
     pub(crate) first_id: Option<EntryId>,
     pub(crate) meta: &'a EntryMeta,
+    /// The rules that were logged with the messages. Without any, the queue's present ones apply.
+    pub(crate) rules: Option<ArrivalRules>,
     pub(crate) blobs: &'a [BlobSpan],
 }
 
@@ -93,7 +95,13 @@ impl Queue {
             {
                 self.run(context, now, &mut state, deferred);
             }
+            let present_ttl = arrivals
+                .rules
+                .map(|logged| state.machine.replace_ttl(logged.ttl));
             self.count_and_enqueue(context, now, &mut state, (batch, row, &arrivals), deferred);
+            if let Some(ttl) = present_ttl {
+                state.machine.replace_ttl(ttl);
+            }
         }
         if !state.deleted {
             self.run(context, now, &mut state, deferred);
@@ -152,7 +160,7 @@ impl Queue {
                 .get(span.at as usize..)
                 .and_then(|rest| Blob::parse(rest.get(..span.len as usize)?));
             let read = blob
-                .map(|blob| Self::attributes_of(state, run.meta, &blob))
+                .map(|blob| Self::attributes_of(state, run.meta, run.rules, &blob))
                 .unwrap_or_default();
             if let Some(type_name) = read.invalid_type {
                 self.report_invalid_header(context, state, type_name);

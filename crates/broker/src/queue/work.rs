@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use amqp::Properties;
 use broker_core::Timestamp;
-use broker_core::queue::{EntryId, KeyDecisions, WorkNote, WorkRecord};
+use broker_core::queue::{ArrivalRules, EntryId, KeyDecisions, WorkNote, WorkRecord};
 use broker_core::work_queue::{WorkAttributes, delivery_time};
 use storage::{AppendixUpdate, StorageError};
 
@@ -64,11 +64,16 @@ impl Queue {
     pub(crate) fn attributes_of(
         state: &QueueState,
         meta: &EntryMeta,
+        logged: Option<ArrivalRules>,
         blob: &Blob<'_>,
     ) -> ReadAttributes {
         let properties = Properties::trusted(blob.properties);
         let keys = state.machine.work_settings().map(|settings| {
-            WorkAttributes::keys_of(settings, properties, &blob.routing_key.bytes())
+            let mut keys = WorkAttributes::keys_of(settings, properties, &blob.routing_key.bytes());
+            if keys.key.is_some() && logged.is_some_and(|own| !state.machine.reads_keys_like(own)) {
+                keys.key = None;
+            }
+            keys
         });
         let due = if meta.has_delivery_time {
             delivery_time(properties)

@@ -103,6 +103,28 @@ impl ReplicatedGroup {
         self.complete_as_non_member(replication, payload);
     }
 
+    /// Returns a batch with this leader's rules, if they differ from those of its builder and this node
+    /// has all acknowledged changes. The builder may have been paused or cut off.
+    fn with_current_rules(&self, payload: &[u8]) -> Option<Bytes> {
+        let (logged, replication) = (batch::rules(payload)?, self.replication()?);
+        let (engine, group) = (&replication.local.engine, group_of(self.stream())?);
+        // The builder may know a declaration that has not been acknowledged yet. This comes first,
+        // because a queue has its rules before it is known.
+        let is_unknown = |queue: u64| !engine.is_known_queue(QueueId(queue));
+        let unknown = Vec::from_iter(logged.rows().filter(|row| is_unknown(row.0)));
+        let is_current = || replication.lease.is_up_to_date() && !engine.context.is_starting();
+        let own_rows = || {
+            let mut rows = engine.context.rule_table.rows_for(group, payload);
+            rows.extend(unknown.iter().copied());
+            rows
+        };
+        if own_rows().into_iter().eq(logged.rows()) || !is_current() {
+            return None;
+        }
+        // The rules are read again, because the lease may have come with a change.
+        batch::with_other_rules(payload, &own_rows())
+    }
+
     /// Applies a committed batch, and returns the response for a node that has forwarded it.
     fn apply_entry(
         &self,
@@ -290,8 +312,9 @@ impl StateMachine for ReplicatedGroup {
         batch::with_request_id(payload, id, term, clock::now())
     }
 
-    fn stamp(payload: &[u8], term: u64) -> Option<Bytes> {
-        batch::stamp(payload, term, clock::now())
+    fn stamp(&self, payload: &[u8], term: u64) -> Option<Bytes> {
+        let stamped = batch::stamp(payload, term, clock::now())?;
+        Some(self.with_current_rules(&stamped).unwrap_or(stamped))
     }
 
     fn checksum(payload: &[u8]) -> Option<u32> {
@@ -302,8 +325,8 @@ impl StateMachine for ReplicatedGroup {
         batch::request_id(payload)
     }
 
-    /// Asks a follower without a metadata lease to wait, because a message gets the TTL that its
-    /// queue has when the message is applied.
+    /// Asks a follower without a metadata lease to wait, because it reads the keys of messages with
+    /// its own settings, and gives its own TTL to those of a batch without rules.
     ///
     /// A leader waits only while its node is starting and applying the metadata log. Otherwise its
     /// batches would come before their queues, and be parsed again for each of them.

@@ -186,7 +186,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             Decision::Append => {
                 let pending = PendingProposal::new(self.this.clone(), Proposer::Request(id));
                 let command = Command {
-                    payload: M::stamp(batch, term).unwrap_or_else(keep),
+                    payload: self.machine.stamp(batch, term).unwrap_or_else(keep),
                     proposal: Some(Arc::new(pending)),
                 };
                 self.send_to_raft(ProposerRequest::Propose(term, command));

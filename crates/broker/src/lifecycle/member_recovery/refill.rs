@@ -15,19 +15,17 @@ use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::metadata::QueueRecord;
-use broker_core::queue::{EntryId, QueueMachine};
+use broker_core::queue::{ArrivalRules, EntryId};
 use broker_core::work_queue::delivery_time;
 use bytes::Bytes;
 use storage::{DamagedDirectory, LogStreamId, StorageError, StoreId, StoredItem};
 
 use super::remains::Remains;
 use super::round::{Obstacle, Round};
-use crate::base::clock;
 use crate::format::attributes::{Attributes, uncounted};
-use crate::format::batch::{BatchCommand, Blob, EntryMeta, commands_with_messages};
+use crate::format::batch::{self, BatchCommand, Blob, EntryMeta, commands_with_messages};
 use crate::format::checkpoint::QueueCheckpoint;
 use crate::format::ids::{first_id_after, index_of};
-use crate::format::message_ref::MessageRef;
 use crate::queue::work::restored_ttl_start;
 use crate::replication::protocol::salvage::{SalvageCall, SalvageReply};
 
@@ -376,13 +374,14 @@ impl Refill {
     /// Returns the queue's messages in these batches, and records its removals up to the covered index.
     fn read_log(&mut self, batches: Vec<(u64, Bytes)>, covered: u64) -> BTreeMap<u64, StoredItem> {
         let (own, mut items) = (self.queue.id.0, BTreeMap::new());
-        let rules = QueueMachine::new(self.queue.kind, &self.queue.settings, clock::now());
+        let present = ArrivalRules::of(&self.queue.settings);
         for (index, batch) in batches {
+            let rules = batch::rules(&batch).map_or(present, |logged| logged.of(own));
             for command in commands_with_messages(index, &batch) {
                 match command {
                     (BatchCommand::Publish { meta, targets, .. }, Some((EntryId(id), blob))) => {
                         if targets.iter().any(|queue| queue == own)
-                            && let Some(attributes) = self.attributes(&rules, &meta, &blob)
+                            && let Some(attributes) = self.attributes(rules, &meta, &blob)
                         {
                             items.insert(id, (id, attributes.pack(), blob));
                         }
@@ -399,10 +398,9 @@ impl Refill {
         items
     }
 
-    /// As in a replay, a message gets the TTL that its queue has now.
     fn attributes(
         &self,
-        rules: &QueueMachine<MessageRef>,
+        rules: ArrivalRules,
         meta: &EntryMeta,
         bytes: &Bytes,
     ) -> Option<Attributes> {
