@@ -77,6 +77,7 @@ mod soak;
 mod streams;
 mod tenant_limits;
 mod tenants;
+mod ttl_changes;
 mod unacked;
 mod upgrade;
 mod versions;
