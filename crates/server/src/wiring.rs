@@ -91,7 +91,7 @@ fn host_name() -> String {
 }
 
 /// A batch record must fit the largest message plus the commands that are batched with it.
-const RECORD_OVERHEAD_BYTES: u64 = 1 << 20;
+const RECORD_OVERHEAD_BYTES: u64 = 4 << 20;
 
 /// The longest wait for clients to acknowledge the close at shutdown. It is short because a
 /// supervisor may not wait long either.
