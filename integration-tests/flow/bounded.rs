@@ -114,6 +114,32 @@ fn a_message_that_is_larger_than_the_parking_budget_waits_too() {
 }
 
 #[test]
+fn the_number_of_small_blocked_messages_is_bounded() {
+    // Half of an eighth of the watermark, at 320 bytes each.
+    const WAITING_MAX: u64 = 256 * MIB / 16 / 320 + 1;
+    const COUNT: u64 = WAITING_MAX + 1_000;
+    let broker = BrokerProcess::start_with(&["memory.high_watermark=256MiB"]);
+    let (control, flooder, other) = (broker.channel(), broker.channel(), broker.channel());
+    declare(&control, "q", 1, 0);
+    // A client that consumes is read at full speed.
+    assert!(flooder.get("q").is_none());
+    control.put_all("q", ["a", "b"]);
+    flooder.confirm_select();
+    let message = Publication::to_queue("q", "twelve bytes");
+    (0..COUNT).for_each(|_| flooder.publish(&message));
+    // Their contents are far below `flow.park_memory`, so only their number can cause this.
+    flooder.wait_for(&["basic.nack"]);
+    assert!(broker.http().problems("memory-alarm").is_empty());
+
+    other.confirm_select();
+    other.publish(&message);
+    other.sync();
+    flooder.close();
+    control.purge("q");
+    assert_eq!(other.outcomes(), [(1, true)], "the flood leaves it room");
+}
+
+#[test]
 fn the_memory_alarm_clears_when_the_queue_that_caused_it_is_purged() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
     let control = broker.channel();

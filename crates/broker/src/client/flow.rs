@@ -188,7 +188,7 @@ impl FlowControl {
                 options.disk_free_limit_bytes,
                 options.resident_bytes,
                 options.group_memory,
-                memory.parked.clone(),
+                vec![memory.parked.clone(), memory.parked_entries.clone()],
             )),
             trim: Arc::default(),
             counters: FlowCounters::default(),

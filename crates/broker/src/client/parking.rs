@@ -3,6 +3,9 @@
 //! A message that has been read must be kept, unless its publisher can be told with a nack. So one
 //! message may exceed the bounds. It is an *excess*, and its connection's next publish is not read
 //! until it has left. During an alarm, no publish is read at all while the node has no room.
+//!
+//! Wherever its content is, a message also has *entries* in memory, one for each queue that it waits
+//! for. They have a bound of their own, because they are far larger than a small message.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +16,26 @@ use super::channel_state::ChannelState;
 use super::connection_state::ConnectionState;
 use super::flow::FlowControl;
 use crate::base::limits::INCOMING_EXEMPT_BYTES;
+use crate::resources::memory::buffer_share;
+
+/// The memory that a parked message takes for each of its queues, besides its content.
+pub(crate) const PARKED_ENTRY_BYTES: u64 = 320;
+
+/// A channel with so many parked messages may use only half of the memory for entries, so that a
+/// flood leaves room for other publishers.
+const FLOOD_MESSAGES: u64 = 1_024;
 
 impl FlowControl {
+    /// Returns whether a channel that has parked so many messages may add entries.
+    fn can_add_entries(&self, parked_messages: u64) -> bool {
+        let divisor = if parked_messages < FLOOD_MESSAGES {
+            1
+        } else {
+            2
+        };
+        self.memory.parked_entries.used() < buffer_share(self.alarms.admission_limit()) / divisor
+    }
+
     /// Returns whether the node can park a message in memory, in addition to `staged_bytes`.
     fn can_park_in_memory(&self, bytes: u64, staged_bytes: u64) -> bool {
         let bytes_max = self
@@ -56,7 +77,9 @@ impl FlowControl {
     #[cold]
     fn is_parking_full(&self) -> bool {
         let (in_memory, on_disk) = self.parked_bytes();
-        if self.alarms.is_low_on_disk() {
+        if !self.can_add_entries(0) {
+            true
+        } else if self.alarms.is_low_on_disk() {
             // Large excesses go to disk even now, so that is bounded along with the memory.
             in_memory + on_disk >= self.options.parked_memory_max_bytes
                 || !self.can_park_in_memory(1, 0)
@@ -78,7 +101,7 @@ impl ChannelState {
     ) -> Option<ParkingSpace> {
         let options = &node_flow.options;
         let memory = node_flow.can_park_in_memory(len, staged_bytes);
-        let room = NodeRoom {
+        let mut room = NodeRoom {
             memory,
             spare_memory: memory
                 && node_flow.memory.parked.used() < options.parked_memory_max_bytes / 2,
@@ -87,6 +110,12 @@ impl ChannelState {
             excess: node_flow.place_of_excess(len, memory),
         };
         let mut flow = self.flow.lock();
+        if !node_flow.can_add_entries(flow.hold.parked_messages()) {
+            room = NodeRoom {
+                excess: room.excess,
+                ..NodeRoom::default()
+            };
+        }
         let (space, effects) = flow.hold.park(len, rule, room);
         self.execute_effects(node_flow, &mut flow, effects);
         let space = space?;

@@ -211,7 +211,7 @@ impl Engine {
             .accounts()
             .into_iter()
             .map(|account| account.bytes);
-        let freeable_bytes = memory.root.used().saturating_sub(memory.parked.used())
+        let freeable_bytes = memory.root.used().saturating_sub(memory.unqueued_bytes())
             + self.context.write_backlog.staged_bytes()
             + in_flight.sum::<u64>()
             + trimmed_bytes;

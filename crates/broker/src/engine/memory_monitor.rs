@@ -95,11 +95,9 @@ impl Engine {
             KEPT_NEAR_WATERMARK_PERCENT
         };
         let kept_bytes = watermark / 100 * kept_percent;
-        let unqueued_bytes =
-            memory.ingest.used() + memory.transactions.used() + memory.parked.used();
         let is_due = alarms.memory_used() + coming_bytes
             >= watermark / 100 * NEAR_WATERMARK_PERCENT
-            && memory.producers.used() > kept_bytes + unqueued_bytes;
+            && memory.producers.used() > kept_bytes + memory.unqueued_bytes();
         if is_due {
             self.page_out_beyond_shares(kept_bytes, None);
         }

@@ -81,7 +81,9 @@ impl Engine {
     ) -> bool {
         let (context, message) = (&self.context, blob.as_new_message());
         let rule = ParkRule::TakenBack;
-        let Some(stored) = ParkedMessage::new(context, channel, meta, &message, rule, false) else {
+        let Some(stored) =
+            ParkedMessage::new(context, channel, meta, &message, rule, false, queues.len())
+        else {
             return false;
         };
         let is_remote = |queue: &Arc<Queue>| matches!(queue.driver, QueueDriver::Remote(_));

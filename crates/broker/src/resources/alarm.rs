@@ -52,8 +52,9 @@ pub(crate) struct Alarms {
     /// What the control group is charged beside this process's resident memory, as far as it does not
     /// fit above the watermark. It counts as used.
     group_excess_bytes: AtomicU64,
-    /// The memory of parked messages. They leave only after an alarm, so they must not keep it on.
-    parked: Arc<Meter>,
+    /// The contents and the entries of parked messages. They leave only after an alarm, so they must
+    /// not keep it on.
+    parked: Vec<Arc<Meter>>,
     /// See [`Alarms::allow_fragmentation`].
     fragmented_percent: AtomicU64,
     /// The memory use that running work is expected to reach.
@@ -70,7 +71,7 @@ impl Alarms {
         disk_free_limit_bytes: u64,
         resident_bytes: fn() -> Option<u64>,
         group_memory: fn() -> Option<GroupMemory>,
-        parked: Arc<Meter>,
+        parked: Vec<Arc<Meter>>,
     ) -> Self {
         Self {
             raised: AtomicU8::new(0),
@@ -160,7 +161,8 @@ impl Alarms {
         {
             self.fragmented_percent.store(0, Ordering::Relaxed);
         }
-        self.parked.used() + limit_bytes / 100 * self.fragmented_percent.load(Ordering::Relaxed)
+        let parked_bytes: u64 = self.parked.iter().map(|meter| meter.used()).sum();
+        parked_bytes + limit_bytes / 100 * self.fragmented_percent.load(Ordering::Relaxed)
     }
 
     /// Returns whether the measured memory use has raised the alarm.
@@ -311,10 +313,11 @@ mod tests {
 
     #[test]
     fn parked_messages_alone_do_not_keep_the_alarm_on() {
-        let parked = Meter::root(0);
-        let alarms = Alarms::new(Some(600), 0, || Some(650), || None, parked.clone());
-        let is_low = [49, 1].map(|bytes| {
-            parked.add(bytes);
+        let (contents, entries) = (Meter::root(0), Meter::root(0));
+        let parked = vec![contents.clone(), entries.clone()];
+        let alarms = Alarms::new(Some(600), 0, || Some(650), || None, parked);
+        let is_low = [(contents, 49), (entries, 1)].map(|(meter, bytes)| {
+            meter.add(bytes);
             alarms.check_memory();
             alarms.is_low_on_memory()
         });
@@ -325,7 +328,7 @@ mod tests {
     fn the_allowance_for_fragmentation_is_bounded_and_ends_well_below_the_watermark() {
         static RESIDENT: AtomicU64 = AtomicU64::new(0);
         let resident = || Some(RESIDENT.load(Ordering::Relaxed));
-        let alarms = Alarms::new(Some(1_000), 0, resident, || None, Meter::root(0));
+        let alarms = Alarms::new(Some(1_000), 0, resident, || None, Vec::new());
         let is_low = |(steps, bytes)| {
             (0..steps).for_each(|_| alarms.allow_fragmentation());
             RESIDENT.store(bytes, Ordering::Relaxed);
@@ -352,7 +355,7 @@ mod tests {
                 unreclaimable_bytes: CHARGED.load(Ordering::Relaxed),
             })
         };
-        let alarms = Alarms::new(Some(600), 0, || Some(200), group, Meter::root(0));
+        let alarms = Alarms::new(Some(600), 0, || Some(200), group, Vec::new());
         let checked = |charged| {
             CHARGED.store(charged, Ordering::Relaxed);
             alarms.check_control_group();

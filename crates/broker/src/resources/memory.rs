@@ -170,6 +170,9 @@ pub(crate) struct MemoryTree {
     pub(crate) consumers: Arc<Meter>,
     /// Parked messages.
     pub(crate) parked: Arc<Meter>,
+    /// The entries of parked messages (`client::parking`). It is outside the root, because it has a
+    /// bound of its own.
+    pub(crate) parked_entries: Arc<Meter>,
     /// Partially received messages.
     pub(crate) ingest: Arc<Meter>,
     /// Publishes of open transactions.
@@ -209,6 +212,7 @@ impl MemoryTree {
         }
         let tree = Self {
             parked: producers.child(0),
+            parked_entries: Meter::root(0),
             ingest: producers.child(0),
             transactions: producers.child(0),
             budget: Arc::default(),
@@ -365,6 +369,12 @@ impl MemoryTree {
     pub(crate) fn can_park(&self, coming_bytes: u64) -> bool {
         !self.node_pool().would_exceed(coming_bytes)
             && !self.producer_pool().would_exceed(coming_bytes)
+    }
+
+    /// Returns the memory of messages that have not reached a queue. Neither paging nor consumers free
+    /// it, and during an alarm their publishers cannot either.
+    pub(crate) fn unqueued_bytes(&self) -> u64 {
+        self.ingest.used() + self.transactions.used() + self.parked.used()
     }
 
     /// Records bytes that may exceed the limit although no publisher caused them.

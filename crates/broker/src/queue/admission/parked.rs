@@ -13,6 +13,7 @@ use super::Load;
 use super::commit_turn::CommitTurn;
 use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
+use crate::client::parking::PARKED_ENTRY_BYTES;
 use crate::client::spill::SpillSpan;
 use crate::format::batch::{self, EntryMeta, NewMessage};
 use crate::log::completion::Completion;
@@ -24,6 +25,8 @@ pub(crate) struct ParkedMessage {
     bytes: ParkedBytes,
     space: ParkingSpace,
     pub(crate) len: u64,
+    /// What its entries are charged.
+    entry_bytes: u64,
     pub(crate) meta: EntryMeta,
     /// Whether it is mandatory and was routed to only one queue.
     pub(crate) is_returnable: bool,
@@ -39,7 +42,8 @@ enum ParkedBytes {
 }
 
 impl ParkedMessage {
-    /// Copies a message to memory or to the spill file. Returns `None` if it must be refused.
+    /// Copies a message that waits for so many queues to memory or to the spill file. Returns `None` if
+    /// it must be refused.
     pub(crate) fn new(
         context: &QueueContext,
         channel: &Arc<ChannelState>,
@@ -47,6 +51,7 @@ impl ParkedMessage {
         message: &NewMessage<'_>,
         rule: ParkRule,
         is_returnable: bool,
+        queues: usize,
     ) -> Option<Arc<Self>> {
         let (len, flow) = (message.blob_len() as u64, &context.flow);
         let staged_bytes = context.write_backlog.staged_bytes();
@@ -71,13 +76,16 @@ impl ParkedMessage {
                 let may_stay = !matches!(rule, ParkRule::MayRefuse | ParkRule::OfCommit)
                     && flow.memory.parked.used() < flow.options.parked_memory_max_bytes;
                 let rule = may_stay.then_some(ParkRule::Unwritable)?;
-                return Self::new(context, channel, meta, message, rule, is_returnable);
+                return Self::new(context, channel, meta, message, rule, is_returnable, queues);
             }
         };
+        let entry_bytes = PARKED_ENTRY_BYTES * queues as u64;
+        flow.memory.parked_entries.add(entry_bytes);
         Some(Arc::new(Self {
             bytes,
             space,
             len,
+            entry_bytes,
             meta,
             is_returnable,
             is_of_consumer: channel.connection.flow.consumes(),
@@ -121,6 +129,7 @@ impl Drop for ParkedMessage {
                 self.channel.spill.lock().release(*span);
             }
         }
+        context.flow.memory.parked_entries.sub(self.entry_bytes);
         self.channel.unpark(&context.flow, self.len, self.space);
     }
 }

@@ -102,11 +102,19 @@ impl Channel {
         } else {
             ParkRule::Keep
         };
+        let queues = closed.len();
         for (queue, bytes, delay_ms, wait) in closed {
             if waiting.is_none() && may_wait(&queue) {
                 let is_returnable = publish.mandatory && outcome_count == 1;
-                waiting =
-                    ParkedMessage::new(node.context(), channel, meta, message, rule, is_returnable);
+                waiting = ParkedMessage::new(
+                    node.context(),
+                    channel,
+                    meta,
+                    message,
+                    rule,
+                    is_returnable,
+                    queues,
+                );
             }
             // If there is no space to park the message, every queue that it would wait for refuses
             // it.
