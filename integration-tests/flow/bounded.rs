@@ -140,6 +140,17 @@ fn the_number_of_small_blocked_messages_is_bounded() {
 }
 
 #[test]
+fn a_watermark_above_the_available_memory_gives_way_to_the_default() {
+    let watermark = |settings: &[&str]| {
+        let broker = BrokerProcess::start_with(settings);
+        let nodes = broker.http().get("/api/nodes");
+        nodes[0]["mem_limit"].as_u64().expect("a watermark")
+    };
+    let replaced = watermark(&["memory.high_watermark=900000GiB"]);
+    assert!(replaced.abs_diff(watermark(&[])) <= 1, "{replaced}");
+}
+
+#[test]
 fn the_memory_alarm_clears_when_the_queue_that_caused_it_is_purged() {
     let broker = BrokerProcess::start_with(&["memory.high_watermark=100MiB"]);
     let control = broker.channel();

@@ -67,6 +67,7 @@ mod meter;
 mod paging;
 mod policy;
 mod short_window;
+mod watermark;
 mod write_throttle;
 mod write_window;
 
@@ -95,6 +96,7 @@ pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
 pub use short_window::PublishVolume;
+pub use watermark::{effective_watermark, memory_ceiling};
 pub use write_throttle::{WriteDebt, WriterCount, journal_rate, throttled_rate};
 pub use write_window::{NodeLoad, WriteWindow};
 

@@ -69,15 +69,35 @@ fn number(dir: &Path, file: &str) -> Option<u64> {
     fs::read_to_string(dir.join(file)).ok()?.trim().parse().ok()
 }
 
+fn stat_of(dir: &Path) -> String {
+    fs::read_to_string(dir.join("memory.stat")).unwrap_or_default()
+}
+
 fn limit_of(dir: &Path) -> Option<u64> {
     let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
-    let limits = files.into_iter().filter_map(|file| number(dir, file));
+    let own = files.into_iter().filter_map(|file| number(dir, file));
+    let limits = own.chain(inherited_limit(dir));
     limits.filter(|bytes| *bytes < UNLIMITED_FROM).min()
+}
+
+/// Returns the lowest limit of a group of version 1 and its ancestors, even of those that a container
+/// cannot see. Version 2 has no such figure.
+fn inherited_limit(dir: &Path) -> Option<u64> {
+    // A visible parent reports it too, and together with the usage that it applies to.
+    let is_version_1 = |dir: &Path| dir.join("memory.limit_in_bytes").exists();
+    if !is_version_1(dir) || dir.parent().is_some_and(is_version_1) {
+        return None;
+    }
+    stat_of(dir).lines().find_map(|line| {
+        line.strip_prefix("hierarchical_memory_limit ")?
+            .parse()
+            .ok()
+    })
 }
 
 fn memory_of(dir: &Path) -> Option<GroupMemory> {
     let limit_bytes = limit_of(dir)?;
-    let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
+    let stat = stat_of(dir);
     // Version 1 does not charge socket buffers to this limit.
     let counted: &[&str] = if stat.contains("total_rss ") {
         &["total_rss", "total_shmem"]
@@ -144,5 +164,30 @@ mod tests {
         let limited = |limit| memory_with(&[stat, ("memory.limit_in_bytes", limit)]);
         assert_eq!(limited("500\n"), Some((500, 24)));
         assert_eq!(limited("9223372036854771712\n"), None);
+    }
+
+    #[test]
+    fn version_1_has_the_limit_of_a_parent_that_is_not_visible() {
+        let limited = |own, inherited| {
+            let stat = format!("hierarchical_memory_limit {inherited}\ntotal_rss 8\n");
+            memory_with(&[("memory.stat", &stat), ("memory.limit_in_bytes", own)])
+        };
+        let none = "9223372036854771712";
+        assert_eq!(limited(none, "300"), Some((300, 8)));
+        assert_eq!(limited("500", "300"), Some((300, 8)));
+        assert_eq!(limited(none, none), None);
+    }
+
+    #[test]
+    fn version_2_has_the_limit_of_a_visible_ancestor() {
+        let root = tempfile::tempdir().unwrap();
+        let own = root.path().join("pod/container");
+        fs::create_dir_all(&own).unwrap();
+        fs::write(own.join("memory.max"), "max\n").unwrap();
+        fs::write(root.path().join("pod/memory.max"), "300\n").unwrap();
+        assert_eq!(
+            own.ancestors().take(3).filter_map(limit_of).min(),
+            Some(300)
+        );
     }
 }

@@ -1,9 +1,10 @@
 //! Warns about the parts of the configuration and of policies that the broker ignores.
 
+use broker_core::flow::effective_watermark;
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::value_checks::{check_federation_keys, max_age_warning};
 use broker_core::{Metadata, MetadataChange, Refusal, VhostName};
-use settings::{ConfLine, ConfOutcome, LoadedSettings, PolicyFiles};
+use settings::{ConfLine, ConfOutcome, LoadedSettings, PolicyFiles, Settings};
 
 /// A shorter cluster secret is reported as weak. The manual's placeholder is one.
 const CLUSTER_SECRET_BYTES_MIN: usize = 16;
@@ -26,6 +27,24 @@ pub(crate) fn of_cluster(loaded: &LoadedSettings) -> Option<&'static str> {
     of_cluster_secret(cluster.secret.reveal())
         .or(of_previous)
         .filter(|_| !cluster.nodes.is_empty())
+}
+
+/// Warns if the watermark is too high for a process that may use `memory_bytes`, and so is replaced.
+pub(crate) fn log_replaced_watermark(settings: &Settings, memory_bytes: Option<u64>) {
+    let Some(memory_bytes) = memory_bytes else {
+        return;
+    };
+    let wanted_bytes = settings.memory.high_watermark.bytes_of(memory_bytes);
+    let watermark_bytes = effective_watermark(wanted_bytes, memory_bytes);
+    if watermark_bytes != wanted_bytes {
+        tracing::warn!(
+            wanted_bytes,
+            memory_bytes,
+            watermark_bytes,
+            "memory.high_watermark is above 90 % of the available memory, so 60 % applies; lower \
+             it, or give the node more memory"
+        );
+    }
 }
 
 /// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.

@@ -397,6 +397,7 @@ impl<'a> Reloader<'a> {
         let limits = wiring::flow_options(wanted, self.memory_bytes);
         let broker = &self.components.broker;
         if wanted.memory != self.settings.memory {
+            crate::config_warnings::log_replaced_watermark(wanted, self.memory_bytes);
             broker.set_memory_limit(limits.memory_limit_bytes);
         }
         if wanted.disk != self.settings.disk {
@@ -423,6 +424,7 @@ impl<'a> Reloader<'a> {
             "the memory limit has changed"
         );
         if watermark_bytes != before.memory_limit_bytes {
+            crate::config_warnings::log_replaced_watermark(&self.settings, memory_bytes);
             crate::allocator::tune(watermark_bytes);
             broker.rescale_memory_limit(before.memory_limit_bytes, watermark_bytes);
         }

@@ -13,7 +13,9 @@ use broker::{
     TcpNetwork,
 };
 use broker_core::dead_letter::DefaultQueueLimits;
-use broker_core::flow::{ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride};
+use broker_core::flow::{
+    ClientOverride, FlowPolicy, HoldBounds, SignalMode, UserOverride, effective_watermark,
+};
 use broker_core::metadata::{ClusterDefaults, NodeLocation};
 use broker_core::settings as core;
 use broker_core::{UserName, VhostName};
@@ -132,8 +134,9 @@ pub(crate) fn flow_options(settings: &Settings, memory_bytes: Option<u64>) -> Fl
         },
         parked_memory_max_bytes: flow.park_memory_total.as_bytes(),
         parked_disk_max_bytes: flow.park_disk_total.as_bytes(),
-        memory_limit_bytes: memory_bytes
-            .map(|bytes| settings.memory.high_watermark.bytes_of(bytes)),
+        memory_limit_bytes: memory_bytes.map(|bytes| {
+            effective_watermark(settings.memory.high_watermark.bytes_of(bytes), bytes)
+        }),
         producer_percent: settings.memory.producer_percent.into(),
         disk_free_limit_bytes: disk.free_limit.as_bytes().max(relative_bytes as u64),
         store_limit_bytes: settings.storage.store_limit.as_bytes(),

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use broker_core::Timestamp;
-use broker_core::flow::Meter;
+use broker_core::flow::{Meter, memory_ceiling};
 use parking_lot::Mutex;
 use platform::GroupMemory;
 
@@ -31,9 +31,6 @@ const LOW_ON_DISK: u8 = DISK | DISK_MANUAL;
 /// The value of the memory limit when there is none.
 const UNLIMITED: u64 = u64::MAX;
 
-/// The percentage of a control group's limit at which the alarm is raised, whoever uses the memory.
-const GROUP_ALARM_PERCENT: u64 = 90;
-
 /// A fragmented heap may exceed the watermark by this percentage, which is granted in steps of the second.
 const FRAGMENTED_PERCENT_MAX: u64 = 20;
 const FRAGMENTED_PERCENT_STEP: u64 = 5;
@@ -52,6 +49,8 @@ pub(crate) struct Alarms {
     /// What the control group is charged beside this process's resident memory, as far as it does not
     /// fit above the watermark. It counts as used.
     group_excess_bytes: AtomicU64,
+    /// Whether the control group is above its ceiling. The kernel exempts nothing, so neither does the alarm.
+    is_group_full: AtomicBool,
     /// The contents and the entries of parked messages. They leave only after an alarm, so they must
     /// not keep it on.
     parked: Vec<Arc<Meter>>,
@@ -83,6 +82,7 @@ impl Alarms {
             group_memory,
             parked,
             group_excess_bytes: AtomicU64::new(0),
+            is_group_full: AtomicBool::new(false),
             announced_bytes: AtomicU64::new(0),
             fragmented_percent: AtomicU64::new(0),
             configured_limit_bytes: AtomicU64::new(memory_limit_bytes.unwrap_or(0)),
@@ -203,10 +203,19 @@ impl Alarms {
             .is_some_and(|limit| self.memory_used() >= limit / 100 * percent)
     }
 
+    /// Returns whether the control group was close to its limit at the last check.
+    pub(crate) fn is_group_full(&self) -> bool {
+        self.is_group_full.load(Ordering::Relaxed)
+    }
+
     /// Measures what the control group is charged for socket buffers, the kernel and other processes.
     pub(crate) fn check_control_group(&self) {
-        let excess = (self.group_memory)().and_then(|group| {
-            let alarm_bytes = group.limit_bytes / 100 * GROUP_ALARM_PERCENT;
+        let group = (self.group_memory)();
+        let is_full = group
+            .is_some_and(|group| group.unreclaimable_bytes > memory_ceiling(group.limit_bytes));
+        self.is_group_full.store(is_full, Ordering::Relaxed);
+        let excess = group.and_then(|group| {
+            let alarm_bytes = memory_ceiling(group.limit_bytes);
             let room_bytes = alarm_bytes.saturating_sub(self.memory_limit()?);
             group
                 .unreclaimable_bytes
@@ -225,7 +234,8 @@ impl Alarms {
         let used_bytes = used_bytes.max(self.announced_bytes.load(Ordering::Relaxed));
         self.memory_used_bytes.store(used_bytes, Ordering::Relaxed);
         let limit_bytes = self.memory_limit_bytes.load(Ordering::Relaxed);
-        let is_low = used_bytes.saturating_sub(self.exempt_bytes(limit_bytes)) > limit_bytes;
+        let is_low = used_bytes.saturating_sub(self.exempt_bytes(limit_bytes)) > limit_bytes
+            || self.is_group_full();
         if !self.set(MEMORY, is_low) {
             return;
         }
@@ -366,5 +376,23 @@ mod tests {
             [500, 900, 901, 150].map(checked),
             [(200, false), (600, false), (601, true), (200, false)]
         );
+    }
+
+    #[test]
+    fn a_full_control_group_raises_the_alarm_whatever_the_watermark_and_the_exemptions() {
+        let group = || {
+            Some(GroupMemory {
+                limit_bytes: 1_000,
+                unreclaimable_bytes: 901,
+            })
+        };
+        for (watermark, parked_bytes) in [(Some(5_000), 0), (None, 0), (Some(600), 400)] {
+            let parked = Meter::root(0);
+            parked.add(parked_bytes);
+            let alarms = Alarms::new(watermark, 0, || Some(901), group, vec![parked]);
+            alarms.check_control_group();
+            alarms.check_memory();
+            assert!(alarms.is_low_on_memory(), "{watermark:?}");
+        }
     }
 }

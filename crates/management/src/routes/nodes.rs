@@ -10,6 +10,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use broker::admin::ClusterNodeView;
 use broker_core::audit::Action;
+use broker_core::flow::effective_watermark;
 use broker_core::policy_value::PolicyValue;
 use management_api::{
     AlarmLimits, Application, ExchangeType, Memory, MemoryBreakdown, MemoryTree, Node, Rate,
@@ -403,8 +404,18 @@ async fn set_alarm_limits(
     let rendered = serde_json::from_slice(&body).unwrap_or(PolicyValue::Null);
     let action = Action::named("node.alarm_limits.set", None, &name).value("limits", &rendered);
     api.broker().audit(action);
-    if memory.is_some() {
-        api.broker().set_memory_limit(memory);
+    if let Some(wanted_bytes) = memory {
+        let watermark_bytes = broker::memory_limit_bytes().map_or(wanted_bytes, |total| {
+            effective_watermark(wanted_bytes, total)
+        });
+        if watermark_bytes != wanted_bytes {
+            tracing::warn!(
+                wanted_bytes,
+                watermark_bytes,
+                "the requested watermark is above 90 % of the available memory, so 60 % applies"
+            );
+        }
+        api.broker().set_memory_limit(Some(watermark_bytes));
     }
     if let Some(bytes) = disk_free {
         api.broker().set_disk_free_limit(bytes);

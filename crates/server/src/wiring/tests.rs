@@ -574,3 +574,11 @@ fn the_relative_disk_limit_is_a_multiple_of_the_memory() {
     assert_eq!(limit(Some(2 << 30)), 3 << 30);
     assert_eq!(limit(None), 50_000_000);
 }
+
+#[test]
+fn a_watermark_that_does_not_fit_the_memory_gives_way_to_the_default() {
+    let settings = with("memory.high_watermark", "2GiB");
+    let watermark = |memory| flow_options(&settings, Some(memory)).memory_limit_bytes;
+    assert_eq!(watermark(4 << 30), Some(2 << 30));
+    assert_eq!(watermark(1_000 << 20), Some(600 << 20));
+}
