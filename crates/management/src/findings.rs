@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 pub(crate) use backlogs::Backlogs;
 pub(crate) use condition::{
-    BlockCause, Condition, DiskFigures, Drops, Kind, NodeCondition, QueueCondition,
+    BlockCause, Condition, DiskFigures, Drops, Kind, MemoryShortage, NodeCondition, QueueCondition,
     RefusedDeclaration, StuckConsumer,
 };
 pub(crate) use incident_copies::{IncidentCopies, IncidentList, is_newer};

@@ -42,8 +42,9 @@ pub use limits::{ThreadBudget, open_files_limit, raise_open_files_limit, threads
 pub use listener::{BACKLOG_DEFAULT, listen};
 pub use selected::{
     abstract_socket_address, allocate, deallocate, drop_cache, has_fixed_inode_count,
-    limit_unsent_bytes, lower_thread_priority, memory_limit_bytes, open_files, open_uncached,
-    prefetch, read_cached_at, resident_bytes, sync_tree, threads, total_memory_bytes,
+    limit_unsent_bytes, lower_thread_priority, memory_limit_bytes, memory_volume_bytes, open_files,
+    open_uncached, prefetch, read_cached_at, resident_bytes, sync_tree, threads,
+    total_memory_bytes,
 };
 
 /// Returns the host name, with its domain if the system was given one.

@@ -98,6 +98,19 @@ pub fn has_fixed_inode_count(dir: &Path) -> bool {
     kind.is_some_and(|kind| KNOWN.contains(&kind))
 }
 
+/// Returns the size of the directory's file system if that keeps its files in memory, as tmpfs does.
+/// It is `u64::MAX` for one without a size.
+pub fn memory_volume_bytes(dir: &Path) -> Option<u64> {
+    /// The magic numbers of tmpfs and ramfs.
+    const IN_MEMORY: [i128; 2] = [0x0102_1994, 0x8584_58F6];
+    let kind = i128::from(rustix::fs::statfs(dir).ok()?.f_type);
+    let volume = rustix::fs::statvfs(dir).ok()?;
+    IN_MEMORY.contains(&kind).then(|| match volume.f_blocks {
+        0 => u64::MAX,
+        blocks => blocks.saturating_mul(volume.f_frsize),
+    })
+}
+
 /// Makes everything below the directory durable, including what another process wrote.
 ///
 /// # Errors

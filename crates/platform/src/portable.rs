@@ -63,6 +63,11 @@ pub fn has_fixed_inode_count(_dir: &Path) -> bool {
     false
 }
 
+/// Returns `None`: these systems charge no file system to the memory of a process.
+pub fn memory_volume_bytes(_dir: &Path) -> Option<u64> {
+    None
+}
+
 /// Makes everything below the directory durable, including what another process wrote.
 ///
 /// # Errors

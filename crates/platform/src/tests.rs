@@ -48,6 +48,14 @@ macro_rules! contract {
             }
 
             #[test]
+            fn only_tmpfs_is_a_volume_in_memory() {
+                assert_eq!(memory_volume_bytes("/proc".as_ref()), None);
+                let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
+                let is_found = $is_linux && mounts.contains(" /dev/shm tmpfs ");
+                assert_eq!(memory_volume_bytes("/dev/shm".as_ref()).is_some(), is_found);
+            }
+
+            #[test]
             fn open_files_are_counted() {
                 let files: Vec<File> = (0..50).map(|_| tempfile::tempfile().unwrap()).collect();
                 assert!(open_files().unwrap() >= files.len() as u64);

@@ -25,6 +25,7 @@ mod links;
 mod listen;
 mod listener_tasks;
 mod logging;
+mod memory_volume;
 mod migrate;
 mod node;
 mod oauth2;

@@ -209,6 +209,7 @@ async fn open(
         DescriptorBudget::of_process().limit_storage(wiring::broker_options(settings));
     let memory_bytes = broker::memory_limit_bytes();
     crate::config_warnings::log_replaced_watermark(settings, memory_bytes);
+    crate::memory_volume::fit_files(&mut options, memory_bytes);
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
     broker::set_worker_count(workers);
     options.parallel_apply = ParallelApply::for_workers(workers);

@@ -159,6 +159,8 @@ pub struct AlarmView {
     pub memory_used: u64,
     /// The memory watermark, or `None` if there is none.
     pub memory_limit: Option<u64>,
+    /// Whether the control group is close to its limit, whoever uses that memory.
+    pub is_container_full: bool,
     /// The free space on the data directory's file system.
     pub disk_free: u64,
     /// The free disk space limit.
@@ -337,6 +339,7 @@ impl Broker {
             disk: alarms.is_low_on_disk(),
             memory_used: alarms.memory_used(),
             memory_limit: alarms.memory_limit(),
+            is_container_full: alarms.is_group_full(),
             disk_free: self.node().engine.disk_space.free_bytes(),
             disk_free_limit: alarms.disk_free_limit(),
             disk_pending_copies: self.node().context().flow.memory.pending_copies.bytes(),

@@ -76,14 +76,21 @@ pub(crate) struct DiskFigures {
     pub(crate) full_in_s: Option<u64>,
 }
 
+/// What a memory alarm was raised for.
+pub(crate) enum MemoryShortage {
+    /// Has the bytes in use and the limit, if they are known.
+    Watermark(Option<(u64, u64)>),
+    /// The container is close to its limit.
+    Container,
+}
+
 pub(crate) enum NodeCondition {
     Unreachable,
     ReplicaDiffers(Vec<ReplicaDifference>),
     /// Has the number of nodes in the cluster, and `cluster.target_size`.
     ClusterTooSmall(usize, usize),
     ResizeBlocked(broker::admin::ResizeObstacle),
-    /// Has the bytes in use and the limit, if they are known.
-    MemoryAlarm(Option<(u64, u64)>),
+    MemoryAlarm(MemoryShortage),
     DiskAlarm(DiskFigures),
     DiskFilling(DiskFigures),
     /// Has the first file that is not repaired yet, and their number.

@@ -14,7 +14,9 @@ use crate::diagnosis::bottleneck::{
 };
 use crate::diagnosis::holding::HOLDING_STEP;
 use crate::diagnosis::saturation;
-use crate::findings::{BlockCause, Condition, Finding, NodeCondition, QueueCondition};
+use crate::findings::{
+    BlockCause, Condition, Finding, MemoryShortage, NodeCondition, QueueCondition,
+};
 
 /// The next step for the messages in a default dead-letter queue.
 pub(crate) const REDRIVE_STEP: &str = "fix the cause that their x-death header names, then redrive \
@@ -102,7 +104,16 @@ impl Audience<'_> {
                  cluster_formation in rabbitmq.conf also sets",
                 None,
             ),
-            NodeCondition::MemoryAlarm(figures) => (
+            NodeCondition::MemoryAlarm(MemoryShortage::Container) => (
+                "is blocking all publishers",
+                "memory alarm: its container has used 90 % of its memory limit, which includes files \
+                 on tmpfs, sockets and other processes"
+                    .to_owned(),
+                "raise the container's memory limit; if the data directory is on tmpfs, move it to a \
+                 disk, or consume the queues that have messages",
+                Some("sluicectl disk"),
+            ),
+            NodeCondition::MemoryAlarm(MemoryShortage::Watermark(figures)) => (
                 "is blocking all publishers",
                 match figures.filter(|_| self.is_monitor) {
                     Some((used, limit)) => {

@@ -2,7 +2,7 @@
 
 use super::Check;
 use crate::base::time::{from_wall_ms, to_wall_ms};
-use crate::findings::{Condition, Kind, NodeCondition, Tracked};
+use crate::findings::{Condition, Kind, MemoryShortage, NodeCondition, Tracked};
 use crate::options::reload::{FileDifferences, first_of};
 
 /// A certificate is reported this long before it expires. Automatic renewal usually begins earlier.
@@ -36,7 +36,12 @@ fn check_alarms(check: &mut Check<'_>) {
     let alarms = api.broker().alarms();
     if alarms.memory {
         let figures = alarms.memory_limit.map(|limit| (alarms.memory_used, limit));
-        add(check, api.node(), NodeCondition::MemoryAlarm(figures));
+        let shortage = if alarms.is_container_full {
+            MemoryShortage::Container
+        } else {
+            MemoryShortage::Watermark(figures)
+        };
+        add(check, api.node(), NodeCondition::MemoryAlarm(shortage));
     }
 }
 
