@@ -169,3 +169,19 @@ fn large_deliveries_wait_for_the_memory_of_their_consumers_node() {
         assert_eq!(consumer.expect_deliveries(1)[0].body.len(), 8_000_000);
     }
 }
+
+#[test]
+#[ignore = "writes a message of 130 MiB on three nodes"]
+fn a_message_above_128_mib_is_delivered_through_a_follower() {
+    const BYTES: usize = 130 << 20;
+    let cluster = TestCluster::of_nodes(3, &["limits.max_message_size=512MiB"]);
+    let (_, follower) = leader_and_follower(&cluster, "large");
+    follower.confirm_select();
+    assert!(follower.publish_confirmed(&Publication::to_queue("large", vec![7; BYTES])));
+    let got = follower.get_soon("large");
+    assert_eq!(got.body.len(), BYTES);
+    follower.requeue(&got);
+    follower.consume(&ConsumerSpec::of("large"));
+    assert_eq!(follower.expect_delivery().body.len(), BYTES);
+    follower.sync();
+}

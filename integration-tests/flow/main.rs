@@ -10,6 +10,7 @@ mod disk_limits;
 mod hard_disk_limits;
 mod hostile_memory;
 mod in_flight;
+mod largest;
 mod many_clients;
 mod pairs;
 mod signals;

@@ -284,7 +284,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
                     read.and(Err(close_for_refusal(&Refusal::Shutdown)))
                 }
                 ConnectionEvent::Control(ControlEvent::OutboxFailed) => {
-                    Err(CloseReason::Dropped(self.outbox.take_error().to_string()))
+                    Err(CloseReason::Dropped(self.outbox.failure()))
                 }
                 ConnectionEvent::Control(ControlEvent::Signal(signal)) => {
                     if signal == Signal::ReleaseBuffers {

@@ -10,7 +10,7 @@
 //!
 //! # Backpressure
 //!
-//! Because appending never waits, three thresholds on the unwritten bytes bound the buffer:
+//! Because appending never waits, two thresholds on the unwritten bytes bound the buffer:
 //!
 //! 1. At [`OUTBOX_HIGH_WATER`], the broker stops dispatching deliveries to the connection. It is notified
 //!    when the outbox has drained to half of that. A full socket has the same effect, until all
@@ -18,7 +18,9 @@
 //! 2. At [`OUTBOX_PAUSE_BYTES`], the reader task stops reading, so the client cannot cause further
 //!    replies. It resumes at half of that. While the in-flight budget is scarce, it also stops when
 //!    the replies in memory exceed [`EXEMPT_BYTES`].
-//! 3. Above [`OUTBOX_BYTES_MAX`], the buffer is discarded and the connection is dropped.
+//!
+//! No size ends a connection, because each of its consumers may be sent a message of the largest size.
+//! The reader task drops a client to which nothing can be written during such a pause.
 
 use std::io::{self, IoSlice};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,13 +43,9 @@ use crate::outgoing;
 use crate::write_buffer::WriteBuffer;
 
 /// The number of unwritten bytes at which the connection is no longer read. The broker stops
-/// deliveries far below this, so the excess consists of replies to a client that sends but does not
-/// read.
+/// deliveries far below this, so the excess consists of large messages, or of replies to a client that
+/// sends but does not read.
 pub(crate) const OUTBOX_PAUSE_BYTES: usize = 64 << 20;
-
-/// The number of unwritten bytes above which the client is dropped for not reading. The outbox
-/// exceeds this by at most one push.
-pub(crate) const OUTBOX_BYTES_MAX: usize = 128 << 20;
 
 /// What an outbox may hold without a charge.
 pub(crate) const EXEMPT_BYTES: usize = broker_core::flow::IN_FLIGHT_EXEMPT_BYTES as usize;
@@ -109,7 +107,6 @@ struct OutboxState {
     /// Whether appending has ended. The writer task exits once everything is written.
     ended: bool,
     error: Option<io::Error>,
-    overfull: bool,
     /// Whether the reader task is delaying its next read until something is appended.
     is_reader_waiting: bool,
     /// There is at most one, because the reader task handles one method at a time.
@@ -165,19 +162,6 @@ pub(crate) struct FrameOutbox {
     direct: OnceLock<Weak<Self>>,
 }
 
-/// Why an outbox can no longer be written.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OutboxError {
-    /// The socket failed.
-    #[error("socket error: {0}")]
-    Socket(io::Error),
-    /// More than [`OUTBOX_BYTES_MAX`] bytes are unwritten.
-    #[error(
-        "client is not reading from its socket: more than {OUTBOX_BYTES_MAX} bytes are waiting to be written"
-    )]
-    Overfull,
-}
-
 impl FrameOutbox {
     /// `frame_max` is the negotiated frame size in bytes.
     pub(crate) fn new(frame_max: u32) -> Self {
@@ -216,13 +200,7 @@ impl FrameOutbox {
     /// returns 0 if the outbox has ended or failed.
     fn append(&self, write: impl FnOnce(&mut OutboxState)) -> usize {
         let mut state = self.state.lock();
-        if state.ended || state.overfull || state.error.is_some() {
-            return 0;
-        }
-        if state.unwritten_bytes() > OUTBOX_BYTES_MAX {
-            state.overfull = true;
-            state.buffer.release();
-            self.failed.cancel();
+        if state.ended || state.error.is_some() {
             return 0;
         }
         let before = state.buffer.remaining();
@@ -320,7 +298,7 @@ impl FrameOutbox {
     // --- Called by the writer task. ---
 
     /// Waits until there is something to write. Returns `false` if the outbox is empty and has
-    /// ended or overflowed. This method is cancel safe.
+    /// ended. This method is cancel safe.
     pub(crate) async fn wait_for_output(&self) -> bool {
         loop {
             {
@@ -328,7 +306,7 @@ impl FrameOutbox {
                 if state.buffer.has_remaining() {
                     return true;
                 }
-                if state.ended || state.overfull {
+                if state.ended {
                     return false;
                 }
             }
@@ -469,10 +447,10 @@ impl FrameOutbox {
     }
 
     /// Returns why the outbox can no longer be written.
-    pub(crate) fn take_error(&self) -> OutboxError {
-        match self.state.lock().error.take() {
-            Some(error) => OutboxError::Socket(error),
-            None => OutboxError::Overfull,
+    pub(crate) fn failure(&self) -> String {
+        match &self.state.lock().error {
+            Some(error) => format!("socket error: {error}"),
+            None => "socket error".to_owned(),
         }
     }
 }

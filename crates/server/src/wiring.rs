@@ -92,7 +92,8 @@ fn host_name() -> String {
     }
 }
 
-/// A batch record must fit the largest message plus the commands that are batched with it.
+/// A batch record must fit the largest body, a frame of properties, and the commands that are batched
+/// with them.
 const RECORD_OVERHEAD_BYTES: u64 = 4 << 20;
 
 /// The longest wait for clients to acknowledge the close at shutdown. It is short because a
@@ -109,7 +110,9 @@ pub(crate) fn broker_options(settings: &Settings) -> BrokerOptions {
     // The other half is for the file being written and the one being flushed.
     options.storage.journal_bytes_kept = options.storage.journal_bytes_max / 2;
     options.storage.segment_bytes = storage.segment_size.as_bytes();
-    let largest = settings.limits.max_message_size.as_bytes() + RECORD_OVERHEAD_BYTES;
+    let limits = &settings.limits;
+    let largest =
+        limits.max_message_size.as_bytes() + limits.frame_max.as_bytes() + RECORD_OVERHEAD_BYTES;
     options.storage.record_bytes_max = options.storage.record_bytes_max.max(largest);
     options.scrub_interval = storage.scrub_interval.as_ms().map(Duration::from_millis);
     options.scrub_bytes_per_second = storage.scrub_rate.as_bytes();

@@ -44,9 +44,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
     fn handle_while_closing(&mut self, event: ControlEvent) -> Result<(), CloseReason> {
         match event {
             ControlEvent::Shutdown => Err(close_for_refusal(&Refusal::Shutdown)),
-            ControlEvent::OutboxFailed => {
-                Err(CloseReason::Dropped(self.outbox.take_error().to_string()))
-            }
+            ControlEvent::OutboxFailed => Err(CloseReason::Dropped(self.outbox.failure())),
             ControlEvent::Signal(Signal::CloseConnection { refusal }) => {
                 Err(close_for_refusal(&refusal))
             }

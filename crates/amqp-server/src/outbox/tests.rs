@@ -1,7 +1,5 @@
 //! Tests that the outbox emits complete frames in order and enforces its limits.
 
-use std::assert_matches;
-
 use amqp::{Frame, FrameDecoder, FrameKind, Method};
 use bytes::Bytes;
 
@@ -162,20 +160,29 @@ fn broker_is_notified_once_when_a_full_outbox_is_drained() {
     assert!(!outbox.record_write(100 << 10), "said only once");
 }
 
-#[tokio::test]
-async fn client_that_never_reads_is_dropped_at_the_outbox_limit() {
+#[test]
+fn a_full_outbox_pauses_the_reader_and_still_takes_frames() {
     let outbox = outbox();
     let large = Bytes::from(vec![7; 8 << 20]);
-    for tag in 0..(OUTBOX_BYTES_MAX / large.len()) as u64 {
-        assert!(!outbox.failed.is_cancelled(), "delivery {tag}");
+    for tag in 0..20 {
         outbox.push(1, &[deliver(tag, &large, &large)]);
     }
     assert!(outbox.must_pause(|| false));
-    outbox.push(1, &[deliver(100, &large, &large)]);
+    outbox.push_heartbeat();
+    assert!(!outbox.failed.is_cancelled());
+    assert!(outbox.sent().pending_bytes > 160 << 20);
+}
+
+#[tokio::test]
+async fn a_disconnected_outbox_gives_its_memory_back() {
+    let outbox = outbox();
+    let body = Bytes::from_static(b"b");
+    outbox.push(1, &[deliver(1, &body, &body)]);
+    outbox.disconnect("not reading");
     outbox.wait_for_failure().await;
-    assert_matches!(outbox.take_error(), OutboxError::Overfull);
-    assert_eq!(outbox.push(1, &[deliver(101, &large, &large)]), 0);
-    assert!(written(&outbox).is_empty(), "its memory is given back");
+    assert_eq!(outbox.failure(), "socket error: not reading");
+    assert_eq!(outbox.push(1, &[deliver(2, &body, &body)]), 0);
+    assert!(written(&outbox).is_empty());
 }
 
 #[test]

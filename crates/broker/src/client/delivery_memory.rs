@@ -30,6 +30,11 @@ pub(crate) const STALL_TIME: Duration = Duration::from_mins(30);
 /// How often a consumer that waits for its own outbox checks whether the budget has capacity again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The most direct replies that a client may leave unread, in bytes. They have no queue to wait in.
+const UNREAD_REPLY_BYTES_MAX: u64 = 128 << 20;
+/// A reply counts with at most this size, so that a few of the largest size can be read.
+const COUNTED_REPLY_BYTES_MAX: u64 = 16 << 20;
+
 #[derive(Default)]
 pub(crate) struct DeliveryMemory {
     state: Mutex<State>,
@@ -51,6 +56,8 @@ struct State {
     is_served: bool,
     /// Since when the client has read too little, and the bytes written until then.
     stall: Option<(Instant, u64)>,
+    /// An upper bound on what the direct replies in the outbox count.
+    unread_reply_bytes: u64,
     is_ended: bool,
 }
 
@@ -125,6 +132,28 @@ impl ConnectionState {
     pub(crate) fn after_push(&self, waiting_bytes: usize) {
         if waiting_bytes as u64 > IN_FLIGHT_EXEMPT_BYTES {
             self.charge_outbox();
+        }
+    }
+
+    /// Like [`Self::after_push`], for a direct reply of this size. Disconnects a client that
+    /// has too many of them unread.
+    pub(crate) fn after_direct_reply(&self, reply_bytes: usize, waiting_bytes: usize) {
+        if waiting_bytes as u64 <= IN_FLIGHT_EXEMPT_BYTES {
+            return;
+        }
+        self.after_push(waiting_bytes);
+        let mut state = self.delivery_memory.state.lock();
+        let (waiting_bytes, reply_bytes) = (waiting_bytes as u64, reply_bytes as u64);
+        let earlier_bytes = state
+            .unread_reply_bytes
+            .min(waiting_bytes.saturating_sub(reply_bytes));
+        state.unread_reply_bytes = earlier_bytes + reply_bytes.min(COUNTED_REPLY_BYTES_MAX);
+        drop(state);
+        if earlier_bytes > UNREAD_REPLY_BYTES_MAX {
+            self.options.outbox.disconnect(&format!(
+                "client is not reading from its socket: more than {UNREAD_REPLY_BYTES_MAX} bytes of \
+                 direct replies are waiting to be written"
+            ));
         }
     }
 

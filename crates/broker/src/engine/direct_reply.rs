@@ -198,7 +198,9 @@ impl DirectReplies {
         let options = &channel.connection.options;
         let waiting = options.outbox.push(channel.number, &[deliver]);
         drop(deliveries);
-        channel.connection.after_push(waiting);
+        channel
+            .connection
+            .after_direct_reply(reply.blob_len(), waiting);
         if engine.context.firehose.is_tracing(&options.vhost) {
             let copy =
                 TraceCopy::delivered(&engine.context.firehose, &channel, &message, name, false);

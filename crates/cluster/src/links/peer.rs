@@ -27,8 +27,8 @@ use crate::group::NodeId;
 /// frames that their sender will retry are refused.
 pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 /// The other frames are not resent while the link is up, so they cannot be dropped. Above this
-/// limit the link is broken instead.
-const FLOODED_BYTES: usize = 1 << 30;
+/// limit, which has room for several messages of the largest size, the link is broken instead.
+const FLOODED_BYTES: usize = 3 << 30;
 
 pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 

@@ -27,8 +27,8 @@ const IDLE_STATUS_EVERY: Duration = Duration::from_secs(5);
 /// Two clocks are assumed to drift apart by at most one part in this many.
 const DRIFT_DIVISOR: u64 = 1_000;
 /// The service's flow control keeps the unacknowledged bytes far below this. At the next tick beyond
-/// it, the session ends.
-const UNACKED_BYTES_MAX: usize = 1 << 30;
+/// it, the session ends. It has room for several messages of the largest size.
+const UNACKED_BYTES_MAX: usize = 3 << 30;
 
 /// Why a session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,7 +24,10 @@ pub(crate) enum UncommittedBytes {
 pub(crate) struct TransactionBuffer {
     node: Node,
     file: SpillFile,
+    /// The size of its messages, except for the one that `has_oversized` stands for.
     message_bytes: u64,
+    /// Whether it has a message that alone exceeds the limit, as `limits.max_message_size` may allow.
+    has_oversized: bool,
     memory_bytes: u64,
 }
 
@@ -34,6 +37,7 @@ impl TransactionBuffer {
             node,
             file: SpillFile::default(),
             message_bytes: 0,
+            has_oversized: false,
             memory_bytes: 0,
         }
     }
@@ -44,8 +48,10 @@ impl TransactionBuffer {
         parts: [&[u8]; 2],
         overhead_bytes: u64,
     ) -> Result<UncommittedBytes, Refusal> {
-        let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        if self.message_bytes + bytes > TRANSACTION_BYTES_MAX {
+        let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        let is_exempt = bytes > TRANSACTION_BYTES_MAX && !self.has_oversized;
+        let counted_bytes = if is_exempt { 0 } else { bytes };
+        if self.message_bytes + counted_bytes > TRANSACTION_BYTES_MAX {
             return Err(limit_reached(
                 "transaction size (bytes)",
                 TRANSACTION_BYTES_MAX,
@@ -65,7 +71,8 @@ impl TransactionBuffer {
             UncommittedBytes::Disk(self.spill(parts, bytes)?)
         };
         self.charge(overhead_bytes);
-        self.message_bytes += bytes;
+        self.message_bytes += counted_bytes;
+        self.has_oversized |= is_exempt;
         Ok(kept)
     }
 

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use axum::body::HttpBody;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker::admin::MessageStateFilter;
@@ -62,7 +63,7 @@ pub(super) async fn run_on(
 }
 
 /// Runs an operation that a peer forwarded. Returns the HTTP status and the body, or `None` if the
-/// body is too large.
+/// body cannot be read.
 pub(crate) async fn run_for_peer(
     mut operation: QueueOperation,
     api: Api,
@@ -72,10 +73,15 @@ pub(crate) async fn run_for_peer(
         let permissions = delegation::permissions_of(&api, ticket);
         operation.caller.set_permission_source(permissions);
     }
-    let (head, body) = run_locally(operation, api, query)
-        .await
-        .into_response()
-        .into_parts();
+    let mut response = run_locally(operation, api, query).await.into_response();
+    if response.body().size_hint().lower() > RESPONSE_BYTES_MAX as u64 {
+        let why = format!(
+            "the response exceeds the {RESPONSE_BYTES_MAX} bytes that one node passes to another; \
+             lower `truncate`, or ask the node that leads the queue"
+        );
+        response = ApiError::bad_request(why).into_response();
+    }
+    let (head, body) = response.into_parts();
     let body = axum::body::to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
     let body = String::from_utf8_lossy(&body).into_owned();
     Some((head.status.as_u16(), body))
