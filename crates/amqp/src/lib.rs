@@ -28,12 +28,14 @@ mod properties;
 mod reply_code;
 mod strings;
 mod table_codec;
+mod table_index;
 mod table_serde;
 mod value;
 mod wire;
 
 pub use strings::{ByteString, SHORT_STRING_BYTES_MAX, ShortString, ShortStringTooLong};
 pub use table_codec::{TABLE_DEPTH_MAX, TableEncoding, TableError};
+pub use table_index::TableIndex;
 pub use value::{Table, Value};
 
 pub use properties::{Properties, PropertiesBuilder, PropertyError, PropertyScan};

@@ -4,6 +4,8 @@
 //! message headers are forwarded to consumers. `table_codec` has the wire encoding, and
 //! `table_serde` has the stored form.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::strings::{ByteString, ShortString};
@@ -198,8 +200,8 @@ value_from! {
 
 /// A field table: keys and values in their original order, including duplicate keys.
 ///
-/// Lookups are linear. Tables usually have few entries, and their size is bounded by the frame that
-/// they arrive in.
+/// Lookups are linear, because tables usually have few entries. For as many keys as a client chooses,
+/// use [`TableIndex`](crate::TableIndex) and [`Table::insert_all`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table(Vec<(ShortString, Value)>);
 
@@ -245,6 +247,25 @@ impl Table {
             None => {
                 self.0.push((key, value));
                 None
+            }
+        }
+    }
+
+    /// Has the effect of [`Table::insert`] for each entry, without taking quadratic time.
+    pub fn insert_all<K: Into<ShortString>, V: Into<Value>>(
+        &mut self,
+        entries: impl IntoIterator<Item = (K, V)>,
+    ) {
+        let mut positions = BTreeMap::new();
+        for (at, (key, _)) in self.0.iter().enumerate() {
+            positions.entry(key.clone()).or_insert(at);
+        }
+        for (key, value) in entries {
+            let (key, value): (ShortString, Value) = (key.into(), value.into());
+            let at = *positions.entry(key.clone()).or_insert(self.0.len());
+            match self.0.get_mut(at) {
+                Some((_, current)) => *current = value,
+                None => self.0.push((key, value)),
             }
         }
     }

@@ -3,6 +3,7 @@
 //! It serializes as the natural value of the format, so a number is written as a number. `Display`
 //! uses Erlang notation, because RabbitMQ's error texts show values that way.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use amqp::{Table, Value};
@@ -75,13 +76,27 @@ impl PolicyValue {
         }
     }
 
+    /// Returns what [`PolicyValue::get`] returns for each key, to look up many of them.
+    pub(crate) fn by_key(&self) -> BTreeMap<&str, &PolicyValue> {
+        let mut values = BTreeMap::new();
+        if let Self::Map(entries) = self {
+            for (key, value) in entries {
+                values.entry(&**key).or_insert(value);
+            }
+        }
+        values
+    }
+
     /// Returns whether two values are equal except for the order of keys.
     pub fn is_equivalent(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Map(own), Self::Map(theirs)) => {
+                let values = other.by_key();
                 own.len() == theirs.len()
                     && own.iter().all(|(key, value)| {
-                        other.get(key).is_some_and(|its| value.is_equivalent(its))
+                        values
+                            .get(&**key)
+                            .is_some_and(|its| value.is_equivalent(its))
                     })
             }
             (Self::List(own), Self::List(theirs)) => {
@@ -119,11 +134,10 @@ impl PolicyValue {
             return Table::new();
         };
         let mut table = Table::new();
-        for (key, value) in entries {
-            if key.len() <= amqp::SHORT_STRING_BYTES_MAX {
-                table.insert(key.as_ref(), value.to_value());
-            }
-        }
+        let fitting = entries
+            .iter()
+            .filter(|(key, _)| key.len() <= amqp::SHORT_STRING_BYTES_MAX);
+        table.insert_all(fitting.map(|(key, value)| (&**key, value.to_value())));
         table
     }
 
@@ -387,5 +401,21 @@ mod tests {
             PolicyValue::from(&Value::Timestamp(5)),
             PolicyValue::Integer(5)
         );
+    }
+
+    #[test]
+    fn large_maps_are_converted_and_compared_without_quadratic_time() {
+        // With a search for each key, this would take many minutes.
+        const COUNT: i64 = 300_000;
+        let entry = |number: i64| {
+            (
+                format!("k{number}").into_boxed_str(),
+                PolicyValue::from(number),
+            )
+        };
+        let map = PolicyValue::Map((0..COUNT).map(entry).collect());
+        let reversed = PolicyValue::Map((0..COUNT).rev().map(entry).collect());
+        assert!(map.is_equivalent(&reversed));
+        assert_eq!(PolicyValue::from(&map.to_table()), map);
     }
 }

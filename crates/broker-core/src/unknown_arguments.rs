@@ -1,6 +1,8 @@
 //! Finds the arguments of a queue or an exchange that have no effect. Such a declaration
 //! succeeds, as in RabbitMQ, so a misspelled name or a wrong value would otherwise go unnoticed.
 
+use std::collections::BTreeSet;
+
 use amqp::Table;
 
 use crate::arguments::{is_same_argument, queue_argument_names};
@@ -58,7 +60,11 @@ pub fn of_queue(record: &QueueRecord) -> Vec<UnknownArgument> {
         arguments,
         queue_argument_names(record.kind).chain(work_argument_names()),
     );
-    for (name, _) in arguments.iter() {
+    let mut seen = BTreeSet::new();
+    for (name, _) in arguments
+        .iter()
+        .filter(|entry| seen.insert(entry.0.as_bytes()))
+    {
         let setting = str::from_utf8(name.as_bytes())
             .ok()
             .and_then(setting_table::find_argument);
@@ -123,6 +129,9 @@ pub fn of_exchange(record: &ExchangeRecord) -> Vec<UnknownArgument> {
     )
 }
 
+/// Only so many unknown arguments of one object get a suggestion, which is slow to find.
+const SUGGESTIONS_MAX: usize = 20;
+
 fn unknown(
     arguments: &Table,
     known: impl Iterator<Item = &'static str> + Clone,
@@ -131,10 +140,10 @@ fn unknown(
     let names = arguments.iter().map(|(name, _)| name.as_bytes());
     let is_unknown =
         |name: &&[u8]| name.starts_with(b"x-") && !known.clone().any(|own| own.as_bytes() == *name);
-    let described = names.filter(is_unknown).map(|name| {
+    let described = names.filter(is_unknown).enumerate().map(|(nth, name)| {
         let name = String::from_utf8_lossy(name).into_owned();
         UnknownArgument {
-            nearest: nearest_word(&name, known.clone()),
+            nearest: nearest_word(&name, known.clone().filter(|_| nth < SUGGESTIONS_MAX)),
             name,
             reason: None,
         }

@@ -310,6 +310,8 @@ fn prune(keys: &Keys, section: &KeyPath, tree: &mut Value, found: &mut Vec<Unloc
                 prune(keys, &path, value, found);
                 value.is_mapping()
             }
+            // Further errors are not shown, and finding a suggestion is slow.
+            KeyLookup::Unknown if found.len() > yaml::ERRORS_MAX => false,
             KeyLookup::Unknown => {
                 let problem = unknown_key(keys, section, &path);
                 found.push(UnlocatedError {

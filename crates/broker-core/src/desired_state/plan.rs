@@ -436,12 +436,13 @@ fn object_change(object: &FileObject, before: &Metadata, after: &Metadata) -> Op
     }
     let mut fields = Vec::new();
     if let (Some(old), Some(new)) = (&from, &to) {
+        let maps = [old.by_key(), new.by_key()];
         for key in BTreeSet::from_iter(entries(&from).chain(entries(&to)).map(|(key, _)| key)) {
-            let shown = |map: &PolicyValue| {
-                map.get(key)
-                    .map_or(PolicyValue::Null, |own| secrets::masked(key, own))
+            let [old, new] = maps.each_ref().map(|map| map.get(&**key).copied());
+            let shown = |value: Option<&PolicyValue>| {
+                value.map_or(PolicyValue::Null, |own| secrets::masked(key, own))
             };
-            if !is_same(old.get(key), new.get(key)) {
+            if !is_same(old, new) {
                 fields.push((key.clone(), shown(old), shown(new)));
             }
         }

@@ -5,7 +5,7 @@
 
 mod index;
 
-use amqp::{ShortString, Table, Value};
+use amqp::{ShortString, Table, TableIndex, Value};
 
 pub(crate) use self::index::HeadersTable;
 use crate::arguments::render_value;
@@ -13,6 +13,9 @@ use crate::policy_value::ErlangBinary;
 use crate::refusal::BindingError;
 
 const X_MATCH: &str = "x-match";
+
+/// A binding with more headers than this indexes those of a message before it looks for them.
+const HEADERS_SEARCHED_MAX: usize = 32;
 
 /// Whether all headers of the binding must match, or any one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +52,17 @@ impl HeadersMatch {
 
     /// Returns whether a message with these headers matches.
     pub(crate) fn matches(&self, headers: &Table) -> bool {
+        if self.expected.len() <= HEADERS_SEARCHED_MAX {
+            return self.matches_by(|key| headers.get(key));
+        }
+        let index = TableIndex::new(headers);
+        self.matches_by(|key| index.get(key))
+    }
+
+    #[inline]
+    fn matches_by<'a>(&self, header: impl Fn(&ShortString) -> Option<&'a Value>) -> bool {
         let mut found = self.expected.iter().map(|(key, wanted)| {
-            headers.get(key).is_some_and(|value| {
+            header(key).is_some_and(|value| {
                 // A void value only requires that the header is present.
                 matches!(wanted, Value::Void) || same_value(wanted, value)
             })
@@ -126,6 +138,7 @@ fn as_float(value: &Value) -> Option<f64> {
 
 fn same_table(one: &Table, other: &Table) -> bool {
     let covers = |one: &Table, other: &Table| {
+        let other = TableIndex::new(other);
         one.iter()
             .all(|(key, value)| other.get(key).is_some_and(|found| same_value(value, found)))
     };

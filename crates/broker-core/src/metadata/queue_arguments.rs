@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use amqp::{Table, Value};
+use amqp::{Table, TableIndex, Value};
 
 use super::Metadata;
 use super::event::MetadataEvent;
@@ -44,8 +44,10 @@ impl Metadata {
         if changed.is_empty() {
             return Ok(record);
         }
+        check_not_managed(current)?;
+        let index = TableIndex::new(&arguments);
         for name in changed {
-            check_changeable(current, &name, &arguments)?;
+            check_changeable(current, &name, index.get(&name).is_some(), &arguments)?;
         }
         check_dead_letter_exchange(&arguments, queue, vhost)?;
         check_queue_arguments(current.kind, &arguments, queue, vhost)?;
@@ -125,23 +127,32 @@ fn differing_names(one: &Table, other: &Table) -> Vec<String> {
     let is_same = |own: &Value, found: Option<&Value>| {
         found.is_some_and(|found| is_same_argument(own, found))
     };
+    let (in_one, in_other) = (TableIndex::new(one), TableIndex::new(other));
     let changed = one
         .iter()
-        .filter(|(name, own)| !is_same(own, other.get(name.as_bytes())));
+        .filter(|(name, own)| !is_same(own, in_other.get(name.as_bytes())));
     let added = other
         .iter()
-        .filter(|(name, _)| !one.contains_key(name.as_bytes()));
+        .filter(|(name, _)| in_one.get(name.as_bytes()).is_none());
     let names = changed.chain(added).map(|(name, _)| name.as_bytes());
     Vec::from_iter(names.map(|name| String::from_utf8_lossy(name).into_owned()))
 }
 
-/// Refuses to give a queue the value that `arguments` has for a name, or to remove it if that has none.
-fn check_changeable(queue: &QueueRecord, name: &str, arguments: &Table) -> Result<()> {
+fn check_not_managed(queue: &QueueRecord) -> Result<()> {
     if queue.is_default_dead_letter_queue || queue.arguments.contains_key(INTERNAL_PURPOSE) {
         let why = "the broker manages this queue; change the settings from which it was made";
         return Err(refusal(queue, why.to_owned()));
     }
-    let is_set = arguments.contains_key(name);
+    Ok(())
+}
+
+/// Refuses to give a queue the value that `arguments` has for a name, or to remove it unless `is_set`.
+fn check_changeable(
+    queue: &QueueRecord,
+    name: &str,
+    is_set: bool,
+    arguments: &Table,
+) -> Result<()> {
     let setting = setting_table::find_argument(name);
     let is_only_for_new_queues = |key: &str| {
         [

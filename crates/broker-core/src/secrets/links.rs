@@ -165,21 +165,24 @@ fn restored_link(edited: &PolicyValue, stored: &PolicyValue) -> Option<PolicyVal
     };
     let mut restored = Vec::new();
     let mut keeps_setting = false;
+    let before = stored.by_key();
     for (key, own) in entries {
         let value = if !has_placeholder(key, own) {
             own.clone()
         } else if is_uri_key(key) {
-            restored_uris(own, stored.get(key)?)?
+            restored_uris(own, before.get(&**key)?)?
         } else {
             keeps_setting = true;
-            restored_setting(key, own, stored.get(key)?)?
+            restored_setting(key, own, before.get(&**key)?)?
         };
         restored.push((key.clone(), value));
     }
     let restored = PolicyValue::Map(restored);
+    let after = restored.by_key();
     // A header or an argument could be read at another destination.
     let is_rerouted = entries.iter().chain(stored_entries).any(|(key, _)| {
-        ROUTE_KEY_ENDS.iter().any(|end| key.ends_with(end)) && restored.get(key) != stored.get(key)
+        ROUTE_KEY_ENDS.iter().any(|end| key.ends_with(end))
+            && after.get(&**key) != before.get(&**key)
     });
     (!(keeps_setting && is_rerouted)).then_some(restored)
 }

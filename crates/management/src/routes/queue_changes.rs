@@ -3,6 +3,7 @@
 //! Each returns the plan of its change. None destroys stored messages without consent, or reads
 //! or writes what its caller may not.
 
+use amqp::TableIndex;
 use axum::Json;
 use axum::extract::State;
 use broker_core::metadata::{Metadata, MetadataChange, QueueId, QueueRecord};
@@ -170,12 +171,13 @@ async fn set_arguments(
     }
     let mut arguments = body.arguments()?;
     // JSON cannot express every value of a field table, so an unchanged one keeps its type and bytes.
-    for (name, stored) in record.arguments.iter() {
-        let given = arguments.get(name.as_bytes()).map(PolicyValue::from);
-        if given.is_some_and(|own| own.is_equivalent(&PolicyValue::from(stored))) {
-            arguments.insert(name.clone(), stored.clone());
-        }
-    }
+    let index = TableIndex::new(&arguments);
+    let unchanged = record.arguments.iter().filter(|(name, stored)| {
+        let given = index.get(name.as_bytes()).map(PolicyValue::from);
+        given.is_some_and(|own| own.is_equivalent(&PolicyValue::from(stored)))
+    });
+    let unchanged = Vec::from_iter(unchanged.cloned());
+    arguments.insert_all(unchanged);
     let operation = Operation::QueueConfigure { queue: &queue };
     caller.authorize(&api, &vhost, &operation).await?;
     let change = MetadataChange::SetQueueArguments {
