@@ -18,7 +18,7 @@ impl<'a> TableIndex<'a> {
     /// Indexes a table.
     #[must_use]
     pub fn new(table: &'a Table) -> Self {
-        let mut sorted = Vec::new();
+        let mut sorted: Vec<&'a (ShortString, Value)> = Vec::new();
         if table.len() > SCANNED_ENTRIES_MAX {
             sorted.extend(table.iter());
             sorted.sort_by(|one, other| one.0.cmp(&other.0));

@@ -168,9 +168,12 @@ mod tests {
 
     #[test]
     fn version_1_has_the_limit_of_a_parent_that_is_not_visible() {
-        let limited = |own, inherited| {
+        let limited = |own: &str, inherited: &str| {
             let stat = format!("hierarchical_memory_limit {inherited}\ntotal_rss 8\n");
-            memory_with(&[("memory.stat", &stat), ("memory.limit_in_bytes", own)])
+            memory_with(&[
+                ("memory.stat", stat.as_str()),
+                ("memory.limit_in_bytes", own),
+            ])
         };
         let none = "9223372036854771712";
         assert_eq!(limited(none, "300"), Some((300, 8)));

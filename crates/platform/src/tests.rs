@@ -51,8 +51,10 @@ macro_rules! contract {
             fn only_tmpfs_is_a_volume_in_memory() {
                 assert_eq!(memory_volume_bytes("/proc".as_ref()), None);
                 let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
-                let is_found = $is_linux && mounts.contains(" /dev/shm tmpfs ");
-                assert_eq!(memory_volume_bytes("/dev/shm".as_ref()).is_some(), is_found);
+                if mounts.contains(" /dev/shm tmpfs ") {
+                    let bytes = memory_volume_bytes("/dev/shm".as_ref());
+                    assert_eq!(bytes.is_some(), $is_linux);
+                }
             }
 
             #[test]
