@@ -171,7 +171,7 @@ fn large_deliveries_wait_for_the_memory_of_their_consumers_node() {
 }
 
 #[test]
-#[ignore = "writes a message of 130 MiB on three nodes"]
+#[ignore = "writes 130 MiB on three nodes; run by the step cluster of --full"]
 fn a_message_above_128_mib_is_delivered_through_a_follower() {
     const BYTES: usize = 130 << 20;
     let cluster = TestCluster::of_nodes(3, &["limits.max_message_size=512MiB"]);

@@ -18,6 +18,8 @@ const SYNC_TIME_TARGET: Duration = Duration::from_millis(100);
 /// cost throughput on a disk with a high latency.
 const LATENCY_FACTOR: u32 = 8;
 const SYNC_BYTES_MIN: u64 = 512 << 10;
+/// A larger part is written in pieces, so that a huge message does not end in one long sync.
+const PART_BYTES_MAX: usize = 4 << 20;
 /// The time constant of the moving averages.
 const AVERAGING_TIME: Duration = Duration::from_secs(3);
 /// A step of the journal thread that takes this long has fallen behind, whatever else is queued.
@@ -161,7 +163,14 @@ impl DiskFile for PacedFile {
             self.sync().map_err(io::Error::other)?;
         }
         let began = Instant::now();
-        let bytes = self.file.write_at(parts, offset)?;
+        let bytes = match parts.iter().position(|part| part.len() > PART_BYTES_MAX) {
+            None => self.file.write_at(parts, offset)?,
+            Some(at) => {
+                let mut first = parts[..at].to_vec();
+                first.push(IoSlice::new(&parts[at][..PART_BYTES_MAX]));
+                self.file.write_at(&first, offset)?
+            }
+        };
         let mut unsynced = self.unsynced.lock();
         unsynced.bytes += bytes as u64;
         unsynced.time += began.elapsed();
@@ -206,6 +215,7 @@ impl DiskFile for PacedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::{Disk, RealDisk, write_all_at};
 
     /// Returns the limit, in MB, after many full syncs on such a disk.
     fn settled_mb(pace: &DiskPace, latency_ms: u64, mb_per_second: u64) -> f64 {
@@ -252,5 +262,18 @@ mod tests {
             pace.saturation(now).map(|rate| rate / 1_000_000)
         });
         assert_eq!(rates, [None, Some(8), None]);
+    }
+
+    #[test]
+    fn a_huge_part_is_written_in_pieces_with_syncs_between_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let pace = Arc::new(DiskPace::default());
+        let file = PacedFile::new(RealDisk.create_unnamed(dir.path()).unwrap(), pace);
+        let huge = Vec::from_iter((0..PART_BYTES_MAX + 3).map(|at| (at % 251) as u8));
+        write_all_at(&file, &mut [IoSlice::new(b"head"), IoSlice::new(&huge)], 0).unwrap();
+        assert_eq!(file.unsynced.lock().bytes, 3);
+        let mut end = [0; 5];
+        file.read_at(&mut end, PART_BYTES_MAX as u64 + 2).unwrap();
+        assert_eq!(end, huge[PART_BYTES_MAX - 2..]);
     }
 }
