@@ -1,6 +1,8 @@
 //! Messages that are larger than the buffers of a connection, up to the largest size.
 
-use integration_tests::{BrokerProcess, Channel, ConsumerSpec, Publication, QueueSpec};
+use integration_tests::{
+    BrokerProcess, Channel, ConsumerSpec, Properties, Publication, QueueSpec, expect_soon,
+};
 use serde_json::json;
 
 use crate::hostile_memory::{MIB, TIMEOUT};
@@ -39,6 +41,26 @@ fn a_message_of_128_mib_is_delivered() {
     assert_eq!(delivery.body.len(), 128 * MIB);
     channel.ack(&delivery);
     channel.sync();
+}
+
+#[test]
+fn a_requester_that_leaves_its_direct_replies_unread_is_closed() {
+    const REPLY_TO: &str = "amq.rabbitmq.reply-to";
+    let broker = BrokerProcess::start();
+    let is_closed = broker.watch_log("direct replies are waiting");
+    let (requester, responder) = (broker.channel(), broker.channel());
+    responder.declare(&QueueSpec::durable("requests"));
+    requester.consume(&ConsumerSpec::of(REPLY_TO).no_ack());
+    let wants_reply = Properties {
+        reply_to: Some(REPLY_TO.to_owned()),
+        ..Properties::default()
+    };
+    requester.publish(&Publication::to_queue("requests", "question").with(wants_reply));
+    let address = responder.get_soon("requests").properties.reply_to;
+    let reply = Publication::to_queue(&address.expect("a reply address"), vec![7; MIB]);
+    (0..150).for_each(|_| responder.publish(&reply));
+    responder.sync();
+    expect_soon("the end of the requester", &true, is_closed);
 }
 
 #[test]
