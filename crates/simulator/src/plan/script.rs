@@ -8,6 +8,7 @@ mod acks;
 mod clocks;
 mod dead_letters;
 mod failed_writes;
+mod first_time;
 mod flags;
 mod forgotten_entries;
 mod full_disks;
@@ -151,6 +152,7 @@ pub(crate) fn all() -> Vec<Script> {
         clocks::all(),
         dead_letters::all(),
         failed_writes::all(),
+        first_time::all(),
         flags::all(),
         forgotten_entries::all(),
         full_disks::all(),

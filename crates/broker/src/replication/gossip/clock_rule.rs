@@ -1,4 +1,4 @@
-//! The rule that decides whether a node's clock is off.
+//! The rules that decide whether a node's clock is off, and with which time a stopped cluster goes on.
 //!
 //! Two clocks *agree* if they differ by at most [`DIFFERENCE_MS_MAX`], plus the errors of their
 //! readings. A clock is *off* if it disagrees with a majority of all nodes whose clocks agree with
@@ -59,6 +59,14 @@ pub(super) fn judge(clock: Reading, readings: &[Reading], nodes: usize) -> Verdi
     Verdict::Off {
         ahead_ms: clock.offset_ms.saturating_sub(median_ms),
     }
+}
+
+/// Returns the latest time that a majority of all `nodes` has reached, so that a minority whose clocks
+/// are ahead expires nothing. With fewer readings than a majority, it returns the earliest.
+pub(super) fn reached_by_majority(mut readings: Vec<Reading>, nodes: usize) -> Option<Reading> {
+    readings.sort_unstable_by_key(|reading| reading.offset_ms);
+    let position = readings.len().saturating_sub(nodes / 2 + 1);
+    readings.get(position).copied()
 }
 
 /// Returns the offsets of the largest set of readings that all agree with each other.
@@ -136,6 +144,31 @@ mod tests {
         assert_eq!(first_of(&[0, 0], 5), Undecided);
         assert_eq!(first_of(&[0, 0, 0], 5), Accepted);
         assert_eq!(first_of(&[MINUTE, 0, 0, 0], 5), Off { ahead_ms: MINUTE });
+    }
+
+    #[test]
+    fn a_minority_never_moves_the_first_time_ahead() {
+        // Each node is absent, behind, right or ahead, in every combination.
+        const CLOCKS: [Option<i64>; 4] = [None, Some(-MINUTE), Some(0), Some(MINUTE)];
+        for nodes in 1..=7_usize {
+            for case in 0..1_usize << (2 * nodes) {
+                let clocks = (0..nodes).filter_map(|node| CLOCKS[(case >> (2 * node)) & 3]);
+                let readings = Vec::from_iter(clocks.map(|ms| reading(ms, 0)));
+                let is_majority = |ms: i64| {
+                    let same = readings.iter().filter(|own| own.offset_ms == ms);
+                    same.count() > nodes / 2
+                };
+                let chosen = reached_by_majority(readings.clone(), nodes).map(|own| own.offset_ms);
+                if readings.len() > nodes / 2 {
+                    assert_eq!(chosen == Some(MINUTE), is_majority(MINUTE), "{readings:?}");
+                } else {
+                    assert_eq!(chosen, readings.iter().map(|own| own.offset_ms).min());
+                }
+                if is_majority(0) {
+                    assert_eq!(chosen, Some(0), "{readings:?} of {nodes}");
+                }
+            }
+        }
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //! - The *wall time* is this node's system time, unless `clock_rule` finds that to be off. Then it is the
 //!   majority's. An undecided verdict changes nothing.
 //! - A starting node takes the *broker time* of a node that is *established*: one that has finished its own
-//!   start. If there is none, it takes the median of all. Later it follows only a majority of established
-//!   nodes, as it must after its virtual machine was paused.
+//!   start. If there is none, it takes the latest time that a majority of all nodes has reached. Later it
+//!   follows only a majority of established nodes, as it must after its virtual machine was paused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Host;
-use super::clock_rule::{Reading, Verdict, judge};
+use super::clock_rule::{Reading, Verdict, judge, reached_by_majority};
 use super::latency::send_urgent;
 use crate::base::clock::{self, JUMP_MS_MIN, READING_ERROR_MS};
 use crate::replication::protocol::Wire;
@@ -280,7 +280,8 @@ impl MonitorState {
         let is_agreed =
             all.len() > self.nodes / 2 && all.iter().all(|time| time.agrees_with(OWN_TIME));
         let has_waited = now >= self.waiting_since? + DISAGREEMENT_WAIT;
-        (is_agreed || all.len() == self.nodes || has_waited).then(|| lower_median(all))?
+        (is_agreed || all.len() == self.nodes || has_waited)
+            .then(|| reached_by_majority(all, self.nodes))?
     }
 }
 
@@ -374,6 +375,13 @@ mod tests {
         assert_eq!(step_with(&[MINUTE], Duration::ZERO), None);
         assert_eq!(step_with(&[MINUTE], DISAGREEMENT_WAIT), Some(0));
         assert_eq!(step_with(&[-MINUTE], DISAGREEMENT_WAIT), Some(-MINUTE));
+    }
+
+    #[test]
+    fn two_starting_nodes_of_five_that_are_ahead_take_the_time_of_a_third() {
+        let (mut state, now) = (with_peers(&[0, -MINUTE], false), Instant::now());
+        (state.nodes, state.waiting_since) = (5, Some(now));
+        assert_eq!(state.take_step(now + DISAGREEMENT_WAIT), -MINUTE);
     }
 
     #[test]
