@@ -376,7 +376,6 @@ impl DeadLetterRouting<'_> {
             .and_then(|vhost| vhost.route(&request, &mut routed))
             .map_err(|_| DeadLetterFailure::ExchangeMissing)?;
         let cycles = metadata.defaults().delivery_limit_cycles;
-        drop(metadata);
         let mut has_cycle = false;
         routed.queues.retain(|id| {
             let to = engine.context.queue(*id);
@@ -384,7 +383,8 @@ impl DeadLetterRouting<'_> {
             has_cycle |= is_cycle;
             !is_cycle
         });
-        let route = Route::resolve(engine, &from.vhost, &routed);
+        let route = Route::resolve(engine, &metadata, &from.vhost, &routed);
+        drop(metadata);
         if !route.is_empty() || route.has_replies() {
             Ok(route)
         } else if has_cycle {

@@ -139,6 +139,7 @@ pub(crate) fn release(
     vhost
         .and_then(|vhost| vhost.route(&request, &mut routed).ok())
         .ok_or(DeadLetterFailure::ExchangeMissing)?;
+    let route = Route::resolve(engine, &metadata, &store.vhost, &routed);
     drop(metadata);
     let message = NewMessage {
         exchange: blob.exchange,
@@ -158,7 +159,6 @@ pub(crate) fn release(
         }
         progress.in_histories = !routed.histories.is_empty();
     }
-    let route = Route::resolve(engine, &store.vhost, &routed);
     engine.check_room_on(&route, &progress)?;
     route.send_replies_once(engine, &message, &mut progress);
     if route.is_empty() && !route.has_replies() {

@@ -37,14 +37,15 @@ impl InternalMessage<'_> {
             ..RouteRequest::publish(self.exchange, key, self.headers)
         };
         let mut routed = RouteResult::default();
-        let found = engine
-            .metadata
-            .read()
+        let metadata = engine.metadata.read();
+        let found = metadata
             .vhost(vhost)
             .and_then(|vhost| vhost.route(&request, &mut routed));
         if found.is_err() {
             return;
         }
+        let route = Arc::new(Route::resolve(engine, &metadata, vhost, &routed));
+        drop(metadata);
         let message = NewMessage {
             exchange: self.exchange,
             routing_key: RoutingKey::new(key),
@@ -57,7 +58,6 @@ impl InternalMessage<'_> {
                 .recent_histories
                 .record(engine, vhost, history, &message);
         }
-        let route = Arc::new(Route::resolve(engine, vhost, &routed));
         route.admit_internal(engine, &message);
         let meta = EntryMeta {
             persistent: self.persistent,

@@ -111,13 +111,13 @@ impl RecentHistories {
                 ..EntryMeta::default()
             };
             let message = blob.as_new_message();
-            let Some(routed) = replay_targets(engine, vhost, binding, &blob) else {
+            let Some((route, histories)) = replay_targets(engine, vhost, binding, &blob) else {
                 break;
             };
-            for exchange in &routed.histories {
+            for exchange in &histories {
                 self.record(engine, vhost, exchange, &message);
             }
-            let route = Arc::new(Route::resolve(engine, vhost, &routed));
+            let route = Arc::new(route);
             route.send_replies(engine, &message);
             route.send(engine, &meta, &message, &mut turn, || Completion::Ignored);
             if turn.is_full() {
@@ -128,16 +128,16 @@ impl RecentHistories {
     }
 }
 
-/// Routes a cached message through a new binding. Returns `None` if the destination no longer
-/// exists.
+/// Routes a cached message through a new binding. Returns its route and the recent-history
+/// exchanges on it, or `None` if the destination no longer exists.
 fn replay_targets(
     engine: &Engine,
-    vhost: &VhostName,
+    vhost_name: &VhostName,
     binding: &Binding,
     blob: &Blob<'_>,
-) -> Option<RouteResult> {
+) -> Option<(Route, Vec<ExchangeName>)> {
     let metadata = engine.metadata.read();
-    let vhost = metadata.vhost(vhost).ok()?;
+    let vhost = metadata.vhost(vhost_name).ok()?;
     let mut routed = RouteResult::default();
     match &binding.destination {
         Destination::Queue(queue) => routed.queues.push(vhost.queue(queue.as_str())?.id),
@@ -157,5 +157,6 @@ fn replay_targets(
                 .ok()?;
         }
     }
-    Some(routed)
+    let route = Route::resolve(engine, &metadata, vhost_name, &routed);
+    Some((route, routed.histories.to_vec()))
 }

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::{GroupId, QueueId};
+use broker_core::metadata::{GroupId, Metadata, QueueId};
 use broker_core::router::RouteResult;
 use broker_core::settings::{Overflow, QueueKind};
 use broker_core::time::Millis;
@@ -60,14 +60,23 @@ impl Route {
     }
 
     /// Resolves a routing decision to live queues and to the stores of delayed exchanges.
-    pub(crate) fn resolve(engine: &Engine, vhost: &VhostName, routed: &RouteResult) -> Self {
+    ///
+    /// The caller must still hold the lock on the `metadata` that made the decision. A queue leaves
+    /// the metadata before it leaves the node, so no target can then be missing because it was
+    /// deleted. One that is deleted later stays in the route, and decides the message's outcome.
+    pub(crate) fn resolve(
+        engine: &Engine,
+        metadata: &Metadata,
+        vhost: &VhostName,
+        routed: &RouteResult,
+    ) -> Self {
         let queues = routed
             .queues
             .iter()
             .filter_map(|id| engine.context.queue(*id));
         let mut route = Self::of(queues);
         if !routed.delays.is_empty() {
-            route.delays = delay_stores(engine, vhost, routed);
+            route.delays = delay_stores(engine, metadata, vhost, routed);
         }
         if !routed.replies.is_empty() {
             route.replies.clone_from(&routed.replies);
@@ -151,11 +160,6 @@ impl Route {
 
     pub(crate) fn exchange(&self) -> Option<&Arc<ExchangeTraffic>> {
         self.exchange.as_ref()
-    }
-
-    /// Returns whether it has the store of each delayed exchange in this routing decision.
-    pub(crate) fn has_all_delays(&self, routed: &RouteResult) -> bool {
-        self.delays.len() == routed.delays.len()
     }
 
     /// Returns the number of target queues.
@@ -393,10 +397,10 @@ fn can_refuse(engine: &Engine, queue: &Queue) -> bool {
 /// Returns the stores of the delayed exchanges that a message was routed to, each with its delay.
 fn delay_stores(
     engine: &Engine,
+    metadata: &Metadata,
     vhost: &VhostName,
     routed: &RouteResult,
 ) -> SmallVec<(Arc<Route>, u64), 1> {
-    let metadata = engine.metadata.read();
     let Ok(vhost) = metadata.vhost(vhost) else {
         return SmallVec::new();
     };

@@ -116,26 +116,28 @@ impl RouteCache {
     ) -> Result<Arc<Route>, Refusal> {
         let metadata = engine.metadata.read();
         metadata.vhost(vhost)?.route(request, &mut self.routed)?;
-        let version = metadata.version();
-        drop(metadata);
-        let exchange = self.counters(engine, vhost, request.exchange);
         let routed = &self.routed;
         let only_queue = match routed.queues[..] {
             [queue] if routed.delays.is_empty() && routed.replies.is_empty() => Some(queue),
             _ => None,
         };
-        if let Some(route) = only_queue.and_then(|queue| self.by_queue.get(&queue))
-            && route
+        let shared = only_queue.and_then(|queue| self.by_queue.get(&queue));
+        let route = if let Some(shared) = shared.cloned() {
+            drop(metadata);
+            let exchange = self.counters(engine, vhost, request.exchange);
+            if shared
                 .exchange()
                 .is_some_and(|own| Arc::ptr_eq(own, &exchange))
-        {
-            return Ok(route.clone());
-        }
-        let route = Arc::new(Route::resolve(engine, vhost, routed).with_exchange(exchange));
-        // A delayed exchange never returns a message, so its publisher must learn that it has just been deleted.
-        if !route.has_all_delays(routed) && engine.metadata.read().version() != version {
-            return self.find(engine, vhost, request);
-        }
+            {
+                return Ok(shared);
+            }
+            Route::of(shared.queues().cloned()).with_exchange(exchange)
+        } else {
+            let route = Route::resolve(engine, &metadata, vhost, routed);
+            drop(metadata);
+            route.with_exchange(self.counters(engine, vhost, request.exchange))
+        };
+        let route = Arc::new(route);
         if let Some(queue) = only_queue
             && route.queue_count() == 1
             && self.by_queue.len() < ROUTES_CACHED_MAX
