@@ -18,6 +18,7 @@ mod no_place;
 mod overload;
 mod plain_publishes;
 mod pruning;
+mod returning_leader;
 pub(super) mod sick_minority;
 
 use std::fmt;
@@ -162,6 +163,7 @@ pub(crate) fn all() -> Vec<Script> {
         overload::all(),
         plain_publishes::all(),
         pruning::all(),
+        returning_leader::all(),
     ]
     .concat()
 }

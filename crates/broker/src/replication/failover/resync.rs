@@ -32,6 +32,9 @@ use crate::replication::protocol::Wire;
 
 /// How long a new leader waits for a node that does not respond.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a leader waits for its own link to a node that has ended their session. That node is
+/// known to run, but cannot respond before the next session begins.
+const RELINK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often an absent node is asked again. A request is not part of the session, because a late one
 /// would cancel the response to a later leader.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,6 +54,18 @@ pub(crate) struct Resync {
 struct AwaitedNodes {
     nodes: BTreeSet<NodeId>,
     deadline: Instant,
+    /// The nodes that are awaited although they are unreachable, each with the end of that wait.
+    relinking: BTreeMap<NodeId, Instant>,
+}
+
+impl AwaitedNodes {
+    fn new(nodes: BTreeSet<NodeId>) -> Self {
+        Self {
+            nodes,
+            deadline: Instant::now() + RESYNC_TIMEOUT,
+            relinking: BTreeMap::new(),
+        }
+    }
 }
 
 impl Default for Resync {
@@ -66,11 +81,7 @@ impl Default for Resync {
 
 impl Resync {
     fn begin(&self, nodes: BTreeSet<NodeId>) {
-        let until = Instant::now() + RESYNC_TIMEOUT;
-        *self.awaited.lock() = Some(AwaitedNodes {
-            nodes,
-            deadline: until,
-        });
+        *self.awaited.lock() = Some(AwaitedNodes::new(nodes));
     }
 
     /// Makes a running resync wait for a node that was unreachable when it began.
@@ -82,14 +93,26 @@ impl Resync {
         }
     }
 
-    /// Blocks the deliveries of a leader again, until this node has responded.
+    /// Blocks the deliveries of a leader again, until this node has a new session and has responded.
     fn reopen_for(&self, node: NodeId) {
         let mut awaited = self.awaited.lock();
         if !self.blocks_deliveries.swap(true, Ordering::AcqRel) {
-            *awaited = Some(AwaitedNodes {
-                nodes: BTreeSet::from([node]),
-                deadline: Instant::now() + RESYNC_TIMEOUT,
-            });
+            *awaited = Some(AwaitedNodes::new(BTreeSet::new()));
+        }
+        if let Some(awaited) = awaited.as_mut() {
+            awaited
+                .relinking
+                .insert(node, Instant::now() + RELINK_TIMEOUT);
+        }
+    }
+
+    /// Starts the time that a node has for its response, if the resync was reopened for it.
+    fn on_session_began(&self, node: NodeId) {
+        if let Some(awaited) = self.awaited.lock().as_mut()
+            && awaited.relinking.remove(&node).is_some()
+        {
+            awaited.nodes.insert(node);
+            awaited.deadline = Instant::now() + RESYNC_TIMEOUT;
         }
     }
 
@@ -106,12 +129,11 @@ impl Resync {
     /// left or it has timed out, returns the nodes that did not respond.
     fn stop_waiting_for(&self, is_done: impl Fn(NodeId) -> bool) -> Option<BTreeSet<NodeId>> {
         let mut missing = self.awaited.lock();
-        let AwaitedNodes {
-            nodes,
-            deadline: until,
-        } = missing.as_mut()?;
-        nodes.retain(|node| !is_done(*node));
-        if !nodes.is_empty() && Instant::now() < *until {
+        let (awaited, now) = (missing.as_mut()?, Instant::now());
+        awaited.nodes.retain(|node| !is_done(*node));
+        awaited.relinking.retain(|_, until| now < *until);
+        let awaits_response = !awaited.nodes.is_empty() && now < awaited.deadline;
+        if awaits_response || !awaited.relinking.is_empty() {
             return None;
         }
         let unresponsive = missing.take().map(|missing| missing.nodes);
@@ -237,12 +259,12 @@ impl Failover {
     /// begun. That node may have missed the election, and so cannot tell that it has to respond.
     pub(in crate::replication) fn request_resyncs_from(&self, node: NodeId) {
         for group in GroupId::up_to(self.local.engine.group_count) {
+            let Some(replica) = self.local.group(group) else {
+                continue;
+            };
+            replica.machine().resync().on_session_began(node);
             // The request of a replaced leader would cancel the response to its successor.
-            if let Some(replica) = self
-                .local
-                .group(group)
-                .filter(|replica| replica.has_quorum_lease())
-            {
+            if replica.has_quorum_lease() {
                 replica.machine().resync().wait_also_for(node);
                 self.request_resync(group, replica.machine().resync(), node);
             }
@@ -254,9 +276,7 @@ impl Failover {
     pub(in crate::replication) fn reopen_resyncs_for(&self, node: NodeId) {
         let groups = GroupId::up_to(self.local.engine.group_count);
         for replica in groups.filter_map(|group| self.local.group(group)) {
-            let resync = replica.machine().resync();
-            resync.reopen_for(node);
-            resync.wait_also_for(node);
+            replica.machine().resync().reopen_for(node);
         }
     }
 
@@ -380,6 +400,13 @@ mod tests {
         assert!(resync.stop_waiting_for(|_| true).is_some());
         resync.reopen_for(NodeId(2));
         assert!(resync.blocks_deliveries());
+        assert_eq!(
+            resync.stop_waiting_for(|_| true),
+            None,
+            "its link may still be down"
+        );
+        resync.on_session_began(NodeId(2));
+        assert_eq!(resync.stop_waiting_for(|_| false), None);
         assert!(resync.stop_waiting_for(|node| node == NodeId(2)).is_some());
         assert!(!resync.blocks_deliveries());
     }
