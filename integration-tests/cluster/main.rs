@@ -44,6 +44,7 @@ mod link_targets;
 mod local_cluster;
 mod lost_files;
 mod maintenance;
+mod many_consumers;
 mod membership;
 mod metadata;
 mod minorities;

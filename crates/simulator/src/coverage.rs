@@ -37,7 +37,7 @@ const BRANCHES: &[(&str, &str)] = &[
     ),
     ("dropped-batches", "returned pending batches"),
     ("incomplete-resync", "some nodes did not report"),
-    ("reattached-consumer", "reattached a consumer"),
+    ("reattached-consumer", "reattached consumers"),
     ("metadata-compaction", "purged the metadata log"),
     ("node-failure", "no longer accepts work"),
     ("repair", "failed to read replicated messages"),

@@ -21,8 +21,8 @@
 //! again. A node ignores a delivery that arrives after its consumer has begun to move, because the
 //! new leader will deliver that message again.
 //!
-//! The leader does not wait for nodes that are unreachable, and waits at most a second for the
-//! others. It keeps what the log shows their clients to hold (`silent_nodes`). Messages that those
+//! The leader does not wait for nodes that are unreachable, and waits at most a second for others that
+//! attach no consumers. It keeps what the log shows their clients to hold (`silent_nodes`). Messages that those
 //! clients got or settled without a commit may be redelivered. None is lost, because a message leaves
 //! the replicated state only through a committed removal.
 //!

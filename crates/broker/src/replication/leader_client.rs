@@ -8,13 +8,14 @@
 //! | `settlements` | Where each settlement is until it is committed. It sends nothing itself |
 //! | `settle`, `receipts`, `close` | Pass acks, automatic acks and the requeues of a close to a leader |
 //! | `replay` | Repeats settlements to a new leader, and requests barriers |
-//! | `registry`, `consumer` | The consumers, and the leader to which each is attached |
+//! | `registry`, `consumer`, `reattach_backlog` | The consumers, and the leader to which each is attached |
 //! | `resync`, `delivery_ages`, `active_consumer` | What a new leader is told |
 
 mod active_consumer;
 mod close;
 pub(crate) mod consumer;
 mod delivery_ages;
+mod reattach_backlog;
 mod receipts;
 mod registry;
 pub(crate) mod replay;
@@ -47,6 +48,7 @@ pub(crate) struct LeaderClient {
     leader_calls: Arc<LeaderCalls>,
     weak_self: Weak<Self>,
     attachments: registry::Attachments,
+    reattach_backlog: reattach_backlog::ReattachBacklog,
     receipts: receipts::Receipts,
     pub(super) settlements: settlements::Settlements,
     /// Held while replays and barrier requests are sent. A barrier request must not overtake
@@ -69,6 +71,7 @@ impl LeaderClient {
             leader_calls: leader_calls.clone(),
             weak_self: weak_self.clone(),
             attachments: Default::default(),
+            reattach_backlog: Default::default(),
             receipts: Default::default(),
             settlements: Default::default(),
             replay_lock: Default::default(),

@@ -7,8 +7,8 @@
 //!
 //! The leader calls [`Failover::start_resync`]. Each node, including the leader itself, responds
 //! (`leader_client::resync`) once its consumers are attached to the new leader. The leader waits at
-//! most [`RESYNC_TIMEOUT`] for a response. A node that has not responded is *absent*, until it does or
-//! its epoch ends.
+//! most [`RESYNC_TIMEOUT`] for a response, counted from the last consumer that an awaited node has
+//! attached. A node that has not responded is *absent*, until it does or its epoch ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,6 +32,8 @@ use crate::replication::protocol::Wire;
 
 /// How long a new leader waits for a node that does not respond.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long nodes that are still attaching consumers can prolong a resync.
+const PROLONGED_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a leader waits for its own link to a node that has ended their session. That node is
 /// known to run, but cannot respond before the next session begins.
 const RELINK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,6 +55,7 @@ pub(crate) struct Resync {
 
 struct AwaitedNodes {
     nodes: BTreeSet<NodeId>,
+    began_at: Instant,
     deadline: Instant,
     /// The nodes that are awaited although they are unreachable, each with the end of that wait.
     relinking: BTreeMap<NodeId, Instant>,
@@ -62,6 +65,7 @@ impl AwaitedNodes {
     fn new(nodes: BTreeSet<NodeId>) -> Self {
         Self {
             nodes,
+            began_at: Instant::now(),
             deadline: Instant::now() + RESYNC_TIMEOUT,
             relinking: BTreeMap::new(),
         }
@@ -90,6 +94,16 @@ impl Resync {
             && awaited.nodes.insert(node)
         {
             awaited.deadline = Instant::now() + RESYNC_TIMEOUT;
+        }
+    }
+
+    /// Gives an awaited node more time, because it has attached a consumer and may have more.
+    fn prolong_for(&self, node: NodeId, now: Instant) {
+        if let Some(awaited) = self.awaited.lock().as_mut()
+            && awaited.nodes.contains(&node)
+        {
+            let wanted = (now + RESYNC_TIMEOUT).min(awaited.began_at + PROLONGED_TIME_MAX);
+            awaited.deadline = awaited.deadline.max(wanted);
         }
     }
 
@@ -280,6 +294,15 @@ impl Failover {
         }
     }
 
+    /// Notes that a node attaches one of its consumers again, which is part of its resync response.
+    pub(in crate::replication) fn on_reattach(&self, from: NodeId, queue: &Queue) {
+        if let QueueDriver::Replicated(group) = queue.driver
+            && let Some(replica) = self.local.group(group)
+        {
+            replica.machine().resync().prolong_for(from, Instant::now());
+        }
+    }
+
     /// Handles a node's message that its resync response is complete.
     pub(in crate::replication) fn on_resync_done(&self, from: NodeId, group: GroupId) {
         if let Some(replica) = self.local.group(group) {
@@ -389,6 +412,24 @@ mod tests {
         assert!(resync.stop_waiting_for(|node| node == NodeId(2)).is_some());
         resync.wait_also_for(NodeId(3));
         assert!(!resync.blocks_deliveries());
+    }
+
+    #[test]
+    fn an_awaited_node_that_attaches_consumers_prolongs_the_resync_up_to_a_limit() {
+        let resync = Resync::default();
+        resync.begin(BTreeSet::from([NodeId(1)]));
+        let times = || {
+            let awaited = resync.awaited.lock();
+            let awaited = awaited.as_ref().unwrap();
+            (awaited.began_at, awaited.deadline)
+        };
+        let (began_at, deadline) = times();
+        resync.prolong_for(NodeId(2), deadline);
+        assert_eq!(times().1, deadline);
+        resync.prolong_for(NodeId(1), deadline);
+        assert_eq!(times().1, deadline + RESYNC_TIMEOUT);
+        resync.prolong_for(NodeId(1), began_at + PROLONGED_TIME_MAX);
+        assert_eq!(times().1, began_at + PROLONGED_TIME_MAX);
     }
 
     #[test]

@@ -127,6 +127,7 @@ impl Replication {
                 CallResponse::DeduplicationKeys(keys.into_iter().map(|key| key.0).collect())
             }
             Call::AttachWithTag(attach, tag) => {
+                self.failover.on_reattach(from, &queue);
                 self.proxy
                     .serve_attach(from, &queue, &attach, tag, AttachKind::Existing)
             }

@@ -1,18 +1,24 @@
 //! Attaches consumers again after the leader of their queue has changed or the session with it has ended.
+//!
+//! A failover can move thousands of consumers at once. If that work delayed heartbeats, it would cause
+//! the next failover, so it is done in batches, and other tasks run between them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
 use storage::LogStreamId;
+use tokio::task::{JoinSet, yield_now};
 
 use super::Attachment;
 use crate::client::channel_state::ChannelState;
 use crate::format::ids::stream_of;
 use crate::queue::{AttachKind, Deferred, Queue, QueueDriver};
 use crate::replication::leader_client::LeaderClient;
+use crate::replication::leader_client::reattach_backlog::BATCH_CONSUMERS_MAX;
 use crate::replication::leader_client::registry::Attachments;
 use crate::replication::leader_client::resync::detach_if_closed;
 use crate::replication::protocol::Wire;
@@ -21,6 +27,15 @@ use crate::replication::rpc::{CallError, Leader, Lifetime};
 /// How long a consumer of a classic queue waits for the queue's home node after their session has
 /// ended, before it is cancelled. A node often restarts within this time.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A consumer whose reattach has begun.
+struct Reattach {
+    channel: Arc<ChannelState>,
+    queue: Arc<Queue>,
+    consumer: Consumer,
+    /// The deliveries that a leader must count as the consumer's.
+    held: Vec<EntryId>,
+}
 
 impl Attachments {
     /// Invalidates the attachments to `node` of all consumers on this queue.
@@ -56,7 +71,7 @@ impl LeaderClient {
     /// Reattaches the consumers that are not attached to their queue's leader, and sends waiting
     /// settlements.
     pub(in crate::replication) fn tick_attachments(&self) {
-        let detached: Vec<ConsumerId> = self
+        let mut detached: Vec<(ChannelId, ConsumerId)> = self
             .attachments
             .iter()
             .filter(|attachment| !attachment.is_attaching)
@@ -69,14 +84,24 @@ impl LeaderClient {
                     Leader::Unknown => false,
                 },
             )
-            .map(|attachment| *attachment.key())
+            .map(|attachment| (attachment.channel.id, *attachment.key()))
             .collect();
-        for consumer in detached {
-            if let Some(mut attachment) = self.attachments.get_mut(&consumer) {
-                attachment.is_attaching = true;
+        // The consumers of a channel then share a batch, which reads that channel's deliveries once.
+        detached.sort_unstable();
+        for (_, consumer) in detached {
+            let Some(mut attachment) = self.attachments.get_mut(&consumer) else {
+                continue;
+            };
+            // A link's task may run this at the same time as the tick.
+            if std::mem::replace(&mut attachment.is_attaching, true) {
+                continue;
             }
-            if let Some(this) = self.weak_self.upgrade() {
-                tokio::spawn(async move { this.reattach(consumer).await });
+            let group = attachment.queue.driver.group();
+            drop(attachment);
+            if self.reattach_backlog.push(group, consumer)
+                && let Some(this) = self.weak_self.upgrade()
+            {
+                tokio::spawn(this.reattach_group(group));
             }
         }
         self.cancel_orphaned_consumers();
@@ -102,20 +127,99 @@ impl LeaderClient {
         }
     }
 
-    async fn reattach(&self, id: ConsumerId) {
-        let Some((channel, queue, mut consumer)) = self.attachments.get(&id).map(|attachment| {
-            let mut consumer = attachment.consumer.clone();
-            consumer.paused = attachment.paused;
-            (
-                attachment.channel.clone(),
-                attachment.queue.clone(),
-                consumer,
-            )
-        }) else {
-            return;
-        };
-        self.settlements.begin_reattach(queue.id, channel.id);
-        let held = self.held_by(&channel, queue.id, id);
+    /// Reattaches the waiting consumers of a group, with at most two batches in progress.
+    async fn reattach_group(self: Arc<Self>, group: Option<GroupId>) {
+        let mut running: JoinSet<bool> = JoinSet::new();
+        let mut consumers = 0_u64;
+        while let Some(batch) = self.reattach_backlog.next_batch(group) {
+            for reattach in self.begin_reattaches(&batch) {
+                let this = self.clone();
+                running.spawn(async move { this.reattach(reattach).await });
+            }
+            while running.len() > BATCH_CONSUMERS_MAX {
+                consumers += u64::from(matches!(running.join_next().await, Some(Ok(true))));
+            }
+            // The runtime polls its sockets and timers, and so the heartbeats, before it goes on here.
+            yield_now().await;
+        }
+        while let Some(is_attached) = running.join_next().await {
+            consumers += u64::from(matches!(is_attached, Ok(true)));
+        }
+        if consumers > 0 {
+            tracing::info!(
+                group = group.map(|group| group.0),
+                consumers,
+                "reattached consumers to the leader of their queues"
+            );
+        }
+        self.respond_to_resyncs();
+    }
+
+    /// Begins the reattach of those consumers that still exist.
+    fn begin_reattaches(&self, consumers: &[ConsumerId]) -> Vec<Reattach> {
+        let mut batch = Vec::with_capacity(consumers.len());
+        for id in consumers {
+            if let Some(mut attachment) = self.attachments.get_mut(id) {
+                // A node that dropped its consumers while this one waited does not void the attach.
+                attachment.invalidated_by = None;
+                batch.push(Reattach {
+                    channel: attachment.channel.clone(),
+                    queue: attachment.queue.clone(),
+                    consumer: Consumer {
+                        paused: attachment.paused,
+                        ..attachment.consumer.clone()
+                    },
+                    held: Vec::new(),
+                });
+            }
+        }
+        for Reattach { queue, channel, .. } in &batch {
+            self.settlements.begin_reattach(queue.id, channel.id);
+        }
+        self.collect_held(&mut batch);
+        batch
+    }
+
+    /// Finds the deliveries of a batch's consumers, in one pass over each channel and one over the waiting
+    /// settlements. A closed channel has none, because their requeue may have been replayed.
+    fn collect_held(&self, batch: &mut [Reattach]) {
+        let mut open = BTreeSet::new();
+        for of_channel in batch.chunk_by_mut(|one, next| one.channel.id == next.channel.id) {
+            let channel = of_channel[0].channel.clone();
+            let deliveries = channel.deliveries.lock();
+            if !deliveries.open {
+                continue;
+            }
+            let mut by_consumer = BTreeMap::new();
+            for reattach in of_channel {
+                let queue = reattach.queue.id;
+                open.insert((queue, channel.id));
+                by_consumer.insert((queue, Some(reattach.consumer.id)), &mut reattach.held);
+            }
+            for delivery in deliveries.outstanding() {
+                if let Some(held) = by_consumer.get_mut(&(delivery.queue, delivery.consumer)) {
+                    held.push(delivery.entry);
+                }
+            }
+        }
+        self.flush_receipts();
+        let waiting = self.settlements.waiting_entries(&open);
+        for reattach in batch {
+            if let Some(entries) = waiting.get(&(reattach.queue.id, reattach.channel.id)) {
+                reattach.held.extend_from_slice(entries);
+            }
+        }
+    }
+
+    /// Attaches one consumer, and returns whether it has reached a leader.
+    async fn reattach(&self, reattach: Reattach) -> bool {
+        let Reattach {
+            channel,
+            queue,
+            mut consumer,
+            held,
+        } = reattach;
+        let id = consumer.id;
         // Attach the consumer paused, because deliveries that arrive before the response would be
         // ignored.
         let paused_consumer = Consumer {
@@ -180,35 +284,7 @@ impl LeaderClient {
             self.undo_attach(&queue, &channel, id, at);
         }
         self.settlements.end_reattach(queue.id, channel.id);
-        if let Some(at) = at {
-            tracing::info!(queue = %queue.name, consumer = id.0, at = at.0, held = held.len(),
-                "reattached a consumer to its queue's leader");
-        }
-        self.respond_to_resyncs();
-    }
-
-    /// Returns the deliveries that a leader must count as the consumer's. A closed channel has none,
-    /// because their requeue may have been replayed.
-    fn held_by(
-        &self,
-
-        channel: &ChannelState,
-        queue: QueueId,
-        consumer: ConsumerId,
-    ) -> Vec<EntryId> {
-        let deliveries = channel.deliveries.lock();
-        if !deliveries.open {
-            return Vec::new();
-        }
-        let mut held: Vec<EntryId> = deliveries
-            .outstanding()
-            .filter(|held| held.queue == queue && held.consumer == Some(consumer))
-            .map(|held| held.entry)
-            .collect();
-        drop(deliveries);
-        self.flush_receipts();
-        held.extend(self.settlements.waiting_entries(queue, channel.id));
-        held
+        at.is_some()
     }
 
     /// Sends the leader the pause reasons that differ from those that the consumer was

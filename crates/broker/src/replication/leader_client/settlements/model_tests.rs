@@ -227,7 +227,10 @@ impl Model {
 
     /// Returns the entries that the client's node would still send to a leader.
     fn kept(&self) -> BTreeSet<EntryId> {
-        let mut kept = BTreeSet::from_iter(self.settlements.waiting_entries(QUEUE, CHANNEL));
+        let waiting = self
+            .settlements
+            .waiting_entries(&BTreeSet::from([(QUEUE, CHANNEL)]));
+        let mut kept = BTreeSet::from_iter(waiting.into_values().flatten());
         for group in &self.settlements.groups {
             kept.extend(group.runs.iter().flat_map(|run| &run.entries));
         }

@@ -7,6 +7,7 @@
 //! requeue that was replayed before that would count twice, so it waits for the end of the reattach.
 
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ChannelId, EntryId, Settlement};
@@ -77,14 +78,21 @@ impl Settlements {
     }
 
     /// Returns the entries of a channel's waiting settlements, which a leader must count as held.
-    pub(crate) fn waiting_entries(&self, queue: QueueId, channel: ChannelId) -> Vec<EntryId> {
-        let waiting = self.waiting.lock();
-        let of_channel = waiting
-            .iter()
-            .filter(|settlement| settlement.is_of(queue, channel));
-        of_channel
-            .flat_map(|settlement| settlement.entries.iter().copied())
-            .collect()
+    pub(crate) fn waiting_entries(
+        &self,
+        channels: &BTreeSet<(QueueId, ChannelId)>,
+    ) -> BTreeMap<(QueueId, ChannelId), Vec<EntryId>> {
+        let mut found: BTreeMap<_, Vec<EntryId>> = BTreeMap::new();
+        for settlement in self.waiting.lock().iter() {
+            let key = (settlement.queue, settlement.channel);
+            if channels.contains(&key) {
+                found
+                    .entry(key)
+                    .or_default()
+                    .extend_from_slice(&settlement.entries);
+            }
+        }
+        found
     }
 
     /// Buffers the requeue of a closing channel, now or after the channel's reattaches.
