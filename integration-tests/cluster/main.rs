@@ -61,6 +61,7 @@ mod queue_controls;
 mod readiness;
 mod redelivered;
 mod repair;
+mod replaced_queues;
 mod replicas;
 mod resize;
 mod retries;

@@ -5,6 +5,7 @@
 //! implements the AMQP methods, and [`Node`] hides from both whether the broker is standalone or
 //! clustered.
 
+mod absence;
 mod access;
 pub(crate) mod channel;
 mod control_exchange;

@@ -19,5 +19,5 @@ pub(crate) mod paths;
 pub(crate) mod raw_body;
 pub(crate) mod request_audit;
 mod response_guard;
-pub(crate) mod stale_deletes;
+pub(crate) mod stale_absence;
 mod write_timeout;

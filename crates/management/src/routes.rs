@@ -131,7 +131,7 @@ pub(crate) fn api(state: Api) -> Router {
     served
         .layer(middleware::from_fn_with_state(
             state.clone(),
-            crate::http::stale_deletes::guard,
+            crate::http::stale_absence::guard,
         ))
         .fallback(not_found)
         .layer(middleware::from_fn_with_state(

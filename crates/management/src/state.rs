@@ -13,7 +13,7 @@ use std::time::Duration;
 use auth::{Authenticator, LoginThrottle};
 use bridge::Bridges;
 use broker::Broker;
-use broker_core::metadata::{MetadataChange, MetadataOutcome};
+use broker_core::metadata::{MetadataChange, MetadataOutcome, QueueId};
 use broker_core::value_checks;
 use parking_lot::Mutex;
 
@@ -24,7 +24,7 @@ use self::delegations::Delegations;
 use self::memory_budget::MemoryBudget;
 use self::operator_access::OperatorAccess;
 use crate::base::time::now_ms;
-use crate::error::Result;
+use crate::error::{ApiError, Result};
 use crate::findings::FindingStore;
 use crate::options::reload::ReloadHandle;
 use crate::options::{ListenerInfo, ManagementOptions};
@@ -234,6 +234,30 @@ impl Api {
     pub(crate) async fn apply(&self, change: MetadataChange) -> Result<MetadataOutcome> {
         value_checks::check_request(&self.broker().metadata(), &change)?;
         Ok(self.broker().apply(&change).await?)
+    }
+
+    /// Applies a change that names a queue by its id. It has no effect on a queue that was deleted
+    /// before it, and then fails.
+    pub(crate) async fn apply_to_queue(
+        &self,
+        queue: QueueId,
+        change: MetadataChange,
+    ) -> Result<()> {
+        self.apply(change).await?;
+        let exists = self.broker().metadata().queue_by_id(queue).is_some();
+        exists.then_some(()).ok_or(ApiError::ObjectNotFound)
+    }
+
+    /// Fails on a node that is cut off. A plan leaves out what its node takes to be in place already,
+    /// so it must not come from outdated metadata.
+    pub(crate) async fn require_current_metadata(&self) -> Result<()> {
+        self.broker().caught_up().await;
+        if self.broker().is_cut_off() {
+            let why = "nothing was applied: this node is cut off from the majority of its cluster; try \
+                       another node";
+            return Err(ApiError::Unavailable(why.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns the cluster name: the one in the metadata, or else the configured one, or else the

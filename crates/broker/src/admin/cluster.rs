@@ -195,17 +195,19 @@ impl Broker {
     /// leader. The counts in `deletion` are ignored.
     ///
     /// # Errors
-    /// A condition does not hold, there is no majority, or the queue has no leader that could publish its
-    /// dead letters and there is no consent.
+    /// The queue is gone, a condition does not hold, there is no majority, or the queue has no leader that
+    /// could publish its dead letters and there is no consent.
     pub async fn delete_queue(
         &self,
         queue: QueueId,
         deletion: QueueDeletion,
         consent: super::LossConsent,
     ) -> Result<(), broker_core::Refusal> {
-        if let Some(queue) = self.node().context().queue(queue) {
-            self.node().delete_queue(&queue, deletion, consent).await?;
-        }
+        let Some(queue) = self.node().context().queue(queue) else {
+            let QueueDeletion { queue, vhost, .. } = deletion;
+            return Err(Refusal::QueueNotFound { queue, vhost });
+        };
+        self.node().delete_queue(&queue, deletion, consent).await?;
         Ok(())
     }
 

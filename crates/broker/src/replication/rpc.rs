@@ -206,6 +206,14 @@ pub(crate) enum CallError {
     Refused(Refusal),
 }
 
+/// The result of an operation whose queue was deleted before the operation reached it.
+pub(crate) fn deleted_refusal(queue: &Queue) -> Refusal {
+    Refusal::QueueNotFound {
+        queue: queue.name.clone(),
+        vhost: queue.vhost.clone(),
+    }
+}
+
 pub(crate) fn no_leader_refusal(queue: &Queue) -> Refusal {
     let Queue { name, vhost, .. } = queue;
     let what = format!("queue '{name}' in vhost '{vhost}' has no reachable leader");

@@ -22,7 +22,7 @@ use crate::engine::direct_reply::remote_requester_node;
 use crate::queue::{Deferred, Queue, QueueRole};
 use crate::replication::leader_client::settlements::LastSettlements;
 use crate::replication::queue_calls::queue_ops::RemoteFetched;
-use crate::replication::rpc::{CallError, no_leader_refusal};
+use crate::replication::rpc::{CallError, deleted_refusal, no_leader_refusal};
 use crate::stats::audit_scope::AuditScope;
 
 /// How often a conditional deletion is checked again after it has become void.
@@ -212,10 +212,7 @@ impl Node {
             Some(replication) => replication.queue_calls.redeclare_at_leader(queue).await?,
             None => queue.touch().then(|| queue.declare_ok_counts()),
         };
-        counts.ok_or_else(|| Refusal::QueueNotFound {
-            queue: queue.name.clone(),
-            vhost: queue.vhost.clone(),
-        })
+        counts.ok_or_else(|| deleted_refusal(queue))
     }
 
     /// Removes the ready messages of a queue. Returns how many.
@@ -246,7 +243,8 @@ impl Node {
 
     /// Deletes a queue. The conditions are checked against the queue's current counts, which
     /// replace those in `deletion`. Once the conditions are found to hold, the queue accepts no new
-    /// consumer. Returns the number of ready messages.
+    /// consumer. Returns the number of ready messages, or `QueueNotFound` if something else has
+    /// deleted the queue first.
     pub(crate) async fn delete_queue(
         &self,
         queue: &Queue,
@@ -254,39 +252,45 @@ impl Node {
         consent: LossConsent,
     ) -> Result<u64, Refusal> {
         deletion.id = Some(queue.id);
-        // rabbitmq: a stream reports no messages
         for _ in 0..DELETION_ATTEMPTS_MAX {
-            let ready = if queue.is_stream() {
+            let deleted = if queue.is_stream() {
+                // rabbitmq: a stream reports no messages
                 self.try_delete_stream(queue, deletion.clone())
-                    .await
-                    .map(|()| 0)?
+                    .await?
+                    .then_some(0)
             } else {
                 self.try_delete_queue(queue, deletion.clone(), consent)
                     .await?
             };
-            if self.engine.metadata.read().queue_by_id(queue.id).is_none() {
+            if let Some(ready) = deleted {
                 return Ok(ready);
+            }
+            if self.engine.metadata.read().queue_by_id(queue.id).is_none() {
+                return Err(deleted_refusal(queue));
             }
         }
         Err(no_leader_refusal(queue))
     }
 
-    /// Checks the conditions and proposes the deletion, unless a message arrives in between.
+    /// Checks the conditions and proposes the deletion, unless a message arrives in between. Returns
+    /// whether it has deleted the stream.
     async fn try_delete_stream(
         &self,
         queue: &Queue,
         deletion: QueueDeletion,
-    ) -> Result<(), Refusal> {
+    ) -> Result<bool, Refusal> {
         self.check_stream_deletion(queue, &deletion).await?;
         let needs_seal = deletion.if_empty;
         let delete = async |round| {
             let change = MetadataChange::DeleteQueue(QueueDeletion { round, ..deletion });
-            self.apply(&change).await.map(drop)
+            self.apply(&change)
+                .await
+                .map(|outcome| !outcome.events.is_empty())
         };
         if needs_seal {
             Box::pin(self.with_seal(&[queue.id], async |round| delete(Some(round)).await))
                 .await
-                .map(drop)
+                .map(|has_deleted| has_deleted == Some(true))
         } else {
             delete(None).await
         }
@@ -310,13 +314,14 @@ impl Node {
         Ok(())
     }
 
-    /// Checks the conditions and proposes the deletion, which is void if its round ends first.
+    /// Checks the conditions and proposes the deletion, which is void if its round ends first. Returns
+    /// the number of ready messages if it has deleted the queue.
     async fn try_delete_queue(
         &self,
         queue: &Queue,
         mut deletion: QueueDeletion,
         consent: LossConsent,
-    ) -> Result<u64, Refusal> {
+    ) -> Result<Option<u64>, Refusal> {
         if queue.has_unpublished_dead_letters(self.context()) {
             Box::pin(self.wait_for_dead_letters_of(queue)).await?;
         }
@@ -334,14 +339,14 @@ impl Node {
             .await?;
         let Some((ready, consumers)) = counts else {
             // The queue is already deleted, and its name may now belong to another queue.
-            return Ok(0);
+            return Ok(None);
         };
         (deletion.ready, deletion.consumers) = (ready, consumers);
         let deleted = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
         if deleted.is_err() && (unused || empty) {
             self.cancel_deletion(queue);
         }
-        deleted.map(|_| ready)
+        deleted.map(|outcome| (!outcome.events.is_empty()).then_some(ready))
     }
 
     /// Returns a queue's ready messages and consumers, or `None` if it is gone. If there are

@@ -396,6 +396,7 @@ async fn apply(
     author: Option<&UserName>,
     wants_report: bool,
 ) -> Result<Response> {
+    api.require_current_metadata().await?;
     let imported = api.broker().import_plan(plan, author).await;
     let mut report = imported.map_err(|error| import_error(&error))?;
     let skipped = std::mem::take(&mut report.unsupported_queues);

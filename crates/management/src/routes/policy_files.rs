@@ -82,7 +82,7 @@ async fn apply(
 ) -> Result<Json<Value>> {
     let state = read_state(body).await?;
     for _ in 0..ATTEMPTS_MAX {
-        api.broker().caught_up().await;
+        api.require_current_metadata().await?;
         let (shared, state) = (api.clone(), state.clone());
         let files = run_blocking(move || planned(&shared, &state, FileOwner::Client)).await?;
         if !files.unaccepted.is_empty() && !flags.has(ACCEPT_LOSS) {

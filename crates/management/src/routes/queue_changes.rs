@@ -247,6 +247,6 @@ async fn apply_with_consent(
             losses.join("; ")
         )));
     }
-    api.apply(change).await?;
+    api.apply_to_queue(queue, change).await?;
     Ok(Json(plan))
 }

@@ -532,7 +532,7 @@ async fn set_paused(
         return Err(Refusal::stream(StreamError::Action, &record.name, vhost).into());
     }
     let queue = record.id;
-    api.apply(MetadataChange::SetQueuePaused { queue, paused })
+    api.apply_to_queue(queue, MetadataChange::SetQueuePaused { queue, paused })
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -22,7 +22,7 @@ use crate::log::completion::Completion;
 use crate::queue::removal::logged_removal::Selection;
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::protocol::{Call, CallResponse, WireError};
-use crate::replication::rpc::{Attempts, CallError, unknown_outcome};
+use crate::replication::rpc::{Attempts, CallError, deleted_refusal, unknown_outcome};
 
 /// The most messages that one entry of a purge removes, so that it has 256 KiB.
 const PURGE_STEP_MESSAGES: usize = 32 << 10;
@@ -60,7 +60,7 @@ impl QueueCalls {
                     attempts.on_response(started_at, Some(&response));
                     response
                 }
-                Err(CallError::Queue(_)) => return Ok(0),
+                Err(CallError::Queue(_)) => return Err(deleted_refusal(queue)),
                 Err(CallError::Refused(refusal)) => {
                     self.outlast_deadline(queue, &mut attempts).await;
                     return Err(refusal);

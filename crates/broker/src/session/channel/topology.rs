@@ -619,7 +619,19 @@ impl Channel {
             // Direct replies are never queued.
             return Ok(0);
         }
-        let queue = self.live_queue(&*self.accessible_queue(&queue)?)?;
+        let was_cut_off = self.node.is_cut_off();
+        let purged = self.purge_existing(&queue).await;
+        if matches!(purged, Err(Refusal::QueueNotFound { .. })) {
+            let vhost = self.vhost();
+            self.node
+                .confirm_absence(&vhost, &queue, was_cut_off)
+                .await?;
+        }
+        purged
+    }
+
+    async fn purge_existing(&mut self, queue: &QueueName) -> Result<u32, Refusal> {
+        let queue = self.live_queue(&*self.accessible_queue(queue)?)?;
         let scope = self.state.connection.audit_scope();
         let purged = scope.run(self.node.purge(&queue)).await?;
         if let Some(group) = queue
@@ -658,24 +670,29 @@ impl Channel {
             )
             .await?;
         self.node.caught_up().await;
-        let record = match self.accessible_queue(&queue) {
-            Ok(record) => Some(record),
-            Err(Refusal::QueueNotFound { .. }) if self.node.is_cut_off() => {
-                let what = format!(
-                    "queue '{queue}' in vhost '{}' was not deleted: this node does not know it, \
-       and is cut off from the majority of its cluster; try another node",
-                    self.vhost()
-                );
-                return Err(Refusal::NoMajority { what: what.into() });
-            }
+        let was_cut_off = self.node.is_cut_off();
+        let deleted = self
+            .delete_existing(queue.clone(), if_unused, if_empty)
+            .await;
+        if matches!(deleted, Err(Refusal::QueueNotFound { .. })) {
+            let vhost = self.vhost();
+            self.node
+                .confirm_absence(&vhost, &queue, was_cut_off)
+                .await?;
             // rabbitmq: deleting a queue that does not exist is not an error.
-            Err(Refusal::QueueNotFound { .. }) => None,
-            Err(refusal) => return Err(refusal),
-        };
-        // A concurrent declaration that is not live yet counts as coming after this deletion.
-        let Some(live) = record.and_then(|record| self.node.context().queue(record.id)) else {
             return Ok(0);
-        };
+        }
+        deleted
+    }
+
+    async fn delete_existing(
+        &mut self,
+        queue: QueueName,
+        if_unused: bool,
+        if_empty: bool,
+    ) -> Result<u32, Refusal> {
+        // A concurrent declaration that is not live yet counts as coming after this deletion.
+        let live = self.live_queue(&*self.accessible_queue(&queue)?)?;
         self.node.check_in_service()?;
         let deletion = QueueDeletion {
             id: None,

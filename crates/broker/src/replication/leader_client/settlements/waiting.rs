@@ -77,7 +77,7 @@ impl Settlements {
             .any(|settlement| settlement.group == Some(group))
     }
 
-    /// Returns the entries of a channel's waiting settlements, which a leader must count as held.
+    /// Returns the entries of these channels' waiting settlements, which a leader must count as held.
     pub(crate) fn waiting_entries(
         &self,
         channels: &BTreeSet<(QueueId, ChannelId)>,
