@@ -23,7 +23,7 @@ fn keys(changes: &Value) -> Value {
     let mut keys = json!({
         "src-queue": null, "src-exchange": "x", "src-exchange-key": "k", "reconnect-delay": 0.1,
     });
-    for (key, value) in changes.as_object().unwrap() {
+    for (key, value) in changes.as_object().expect("a JSON array") {
         keys[key] = value.clone();
     }
     keys
@@ -52,9 +52,14 @@ fn resume(broker: &BrokerProcess) {
 
 fn column(broker: &BrokerProcess, path: &str, field: &str) -> Vec<String> {
     let listed = broker.http().get(path);
-    let rows = listed.as_array().unwrap().iter();
-    rows.map(|row| row[field].as_str().unwrap().to_owned())
-        .collect()
+    let rows = listed.as_array().expect("The queue has this field.").iter();
+    rows.map(|row| {
+        row[field]
+            .as_str()
+            .expect("The queue has this field.")
+            .to_owned()
+    })
+    .collect()
 }
 
 fn expect_keys(broker: &BrokerProcess, wanted: &[&str]) {

@@ -140,12 +140,12 @@ impl Engine {
     }
 
     fn given_up_space(&self, queue: &Queue) -> GivenUpSpace {
-        if !self.keeps_given_up(queue) {
+        if !self.uses_default_queue_for_given_up(queue) {
             GivenUpSpace::Off
-        } else if self.dead_letter_files.bytes() > self.context.flow.options.parked_disk_max_bytes {
-            GivenUpSpace::Full
-        } else {
+        } else if self.context.dead_letter_room.takes_given_up(&queue.vhost) {
             GivenUpSpace::Free
+        } else {
+            GivenUpSpace::Full
         }
     }
 

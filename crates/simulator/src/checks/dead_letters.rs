@@ -13,7 +13,7 @@ use super::removals::{Subject, require};
 use super::timeline::{Entry, MessageCopy, NEVER, Timeline};
 use crate::history::{Answer, Check, CopyStep, MessageId, NOTICE_TIME, Request, Step};
 use crate::pipeline::{Pipeline, StageKind};
-use crate::queues::{Queue, is_giving_way};
+use crate::queues::is_giving_way;
 
 /// How long a healthy cluster may take to commit a death.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
