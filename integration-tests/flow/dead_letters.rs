@@ -121,6 +121,37 @@ fn a_deletion_moves_the_pending_dead_letters_even_to_a_full_default_queue() {
     expect_in_default_queue(&broker.http(), 53);
 }
 
+/// Gives `source` 50 pending dead letters, and makes the write of every file of dead letters fail.
+fn hold_without_files(broker: &BrokerProcess, source: QueueSpec) -> Channel {
+    std::fs::create_dir(broker.data_dir().join("dead-letters.tmp")).unwrap();
+    let channel = broker.channel();
+    channel.declare(&source.argument("x-max-length", 1));
+    channel.put_all("source", texts(51));
+    channel
+}
+
+#[test]
+fn pending_dead_letters_are_stored_before_a_deletion_is_confirmed() {
+    let mut broker = BrokerProcess::start();
+    hold_without_files(&broker, at_least_once()).delete("source");
+    broker.kill9();
+    broker.restart();
+    let kept = broker.channel().take_all(DEFAULT_QUEUE);
+    assert_eq!(kept, Vec::from_iter(texts(50)));
+}
+
+#[test]
+fn a_deletion_during_a_disk_alarm_moves_the_pending_dead_letters() {
+    let settings = SettingsFile::new("");
+    let mut broker = settings.start_broker(&[]);
+    drop(hold_without_files(&broker, at_least_once()));
+    broker.terminate();
+    settings.write(DISK_ALARM);
+    broker.restart();
+    broker.channel().delete("source");
+    expect_in_default_queue(&broker.http(), 50);
+}
+
 #[test]
 fn a_deletion_keeps_the_first_dead_letters_of_a_virtual_host() {
     let broker = BrokerProcess::start();

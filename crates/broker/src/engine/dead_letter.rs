@@ -7,7 +7,8 @@
 //!
 //! `broker_core::dead_letter::DeadLetterRules` decides the way of each. `outcome` handles what the targets
 //! report, `default_queue` the messages that reach none, and `waits` resends those that had to wait. `room`
-//! blocks the publishers of a queue that holds too many, and `deleted_source` saves those of a deleted queue.
+//! blocks the publishers of a queue that holds too many. `before_deletion` moves those of a queue that is to be
+//! deleted, and `deleted_source` saves those that it could not reach.
 //! Delayed exchanges release their messages through the same path.
 //!
 //! # States
@@ -39,6 +40,7 @@
 //! would accept the dead letter, and the source would then remove its only copy. Dead letters that the
 //! source does not keep need no lease: they would wait only in memory, where a crash loses them.
 
+mod before_deletion;
 mod default_queue;
 pub(super) mod default_queue_limits;
 mod deleted_source;

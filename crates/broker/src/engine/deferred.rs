@@ -1,6 +1,7 @@
 //! Runs the work that a queue defers until its lock is released.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use broker_core::metadata::{MetadataChange, QueueDeleteReason};
 use broker_core::queue::{ReturnCause, TimedOut, TimeoutAction};
@@ -52,7 +53,7 @@ impl Engine {
 
     fn delete_unused(&self, queue: &Arc<Queue>, why: QueueDeleteReason) -> Option<PendingDeletion> {
         let runtime = self.context.runtime.as_ref();
-        let Some(runtime) = runtime.filter(|_| queue.has_unpublished_dead_letters(&self.context))
+        let Some(runtime) = runtime.filter(|_| queue.has_dead_letters_to_clear(&self.context))
         else {
             return self.propose_removal(queue, why);
         };
@@ -60,10 +61,12 @@ impl Engine {
         let (done, pending) = tokio::sync::oneshot::channel();
         runtime.spawn(async move {
             queue.wait_for_dead_letters(&engine.context).await;
-            if !engine.context.leads(queue.driver) {
+            let are_moved = engine.move_dead_letters_before_deletion(queue.id).await;
+            let is_stopping = engine.context.is_stopping.load(Ordering::Acquire);
+            if !engine.context.leads(queue.driver) || (is_stopping && !are_moved) {
                 return;
             }
-            if !queue.extend_deletion() {
+            if !are_moved || !queue.extend_deletion() {
                 return engine.with_queue(&queue, |deferred| {
                     queue.check_unused_again(&engine.context, why, deferred)
                 });

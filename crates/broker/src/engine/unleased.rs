@@ -127,7 +127,9 @@ impl Engine {
     /// saved. The next start applies its deletion again.
     pub(super) fn may_have_unsaved_messages(&self, id: QueueId) -> bool {
         self.context.failure.has_failed()
-            && (self.context.queue(id)).is_some_and(|own| self.unleased.first_id(&own).is_some())
+            && self.context.queue(id).is_some_and(|own| {
+                self.unleased.first_id(&own).is_some() || own.leads_dead_letters(&self.context)
+            })
     }
 
     fn save_unleased(&self, queue: &Queue) {

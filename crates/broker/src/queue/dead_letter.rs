@@ -351,6 +351,8 @@ pub(crate) struct OutgoingDeadLetters {
     /// Why dead letters are held, and since when (milliseconds since the Unix epoch).
     pub(crate) held: Option<(DeadLetterFailure, u64)>,
     held_routes: HeldRoutes,
+    /// Held while a deletion moves the pending ones.
+    move_lock: Option<Arc<tokio::sync::Mutex<()>>>,
     /// For each message that some targets refused, the targets that have it.
     pub(crate) progress: ProgressTable,
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use broker_core::audit::Actor;
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::metadata::QueueId;
-use broker_core::metadata::{ConnectionId, MetadataChange, MetadataOutcome};
+use broker_core::metadata::{ConnectionId, MetadataChange, MetadataOutcome, QueueDeleteReason};
 use broker_core::queue::QueueCounts;
 use broker_core::{Refusal, UserName, VhostName};
 use cluster::NodeId;
@@ -123,6 +123,13 @@ impl Node {
         {
             Box::pin(self.ensure_default_queue(&wanted.vhost)).await?;
         }
+        for part in change.parts() {
+            if let MetadataChange::RemoveQueue { queue, why } = part
+                && *why == QueueDeleteReason::Deleted
+            {
+                Box::pin(self.prepare_removal(*queue)).await?;
+            }
+        }
         self.apply_unprepared(change, author).await
     }
 
@@ -157,6 +164,8 @@ impl Node {
         for id in owned {
             if let Some(queue) = self.context().queue(id) {
                 queue.wait_for_dead_letters(self.context()).await;
+                // The queue cannot outlast its connection, so its deletion saves any that are left.
+                Box::pin(self.engine.move_dead_letters_before_deletion(id)).await;
             }
         }
         if let Err(refusal) = self

@@ -7,7 +7,8 @@ use std::time::Duration;
 use amqp::Table;
 use broker_core::Refusal;
 use broker_core::audit::Action;
-use broker_core::metadata::{MetadataChange, QueueDeletion};
+use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+use broker_core::metadata::{MetadataChange, QueueDeletion, QueueId};
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, RemovalReason};
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
@@ -322,15 +323,12 @@ impl Node {
         mut deletion: QueueDeletion,
         consent: LossConsent,
     ) -> Result<Option<u64>, Refusal> {
-        if queue.has_unpublished_dead_letters(self.context()) {
-            Box::pin(self.wait_for_dead_letters_of(queue)).await?;
+        let (unused, empty) = (deletion.if_unused, deletion.if_empty);
+        // The metadata refuses conditions for a quorum queue, so that queue must not prepare for them.
+        if (unused || empty) && queue.kind == QueueKind::Quorum {
+            let refused = self.apply(&MetadataChange::DeleteQueue(deletion)).await;
+            return refused.map(|_| None);
         }
-        // The metadata refuses conditions for a quorum queue, so that queue must not close for them.
-        let is_classic = queue.kind == QueueKind::Classic;
-        let (unused, empty) = (
-            deletion.if_unused && is_classic,
-            deletion.if_empty && is_classic,
-        );
         if (unused || empty) && deletion.id.is_some() {
             deletion.round = Some(self.engine.metadata.read().deletion_round());
         }
@@ -349,24 +347,63 @@ impl Node {
         deleted.map(|outcome| (!outcome.events.is_empty()).then_some(ready))
     }
 
+    /// Makes the dead letters of a queue safe before a change removes it, as a prune does.
+    pub(super) async fn prepare_removal(&self, id: QueueId) -> Result<(), Refusal> {
+        let Some(queue) = self.context().queue(id).filter(|queue| !queue.is_stream()) else {
+            return Ok(());
+        };
+        let settings = self.engine.settings_of(&queue);
+        if settings.dead_letter_exchange.is_some()
+            || settings.delivery_limit.is_some()
+            || queue.counts().dead_lettering > 0
+        {
+            self.prepare_deletion(&queue, (false, false), LossConsent::Withheld)
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Returns a queue's ready messages and consumers, or `None` if it is gone. If there are
-    /// conditions and they hold, the queue accepts nothing that would break them.
+    /// conditions and they hold, the queue accepts nothing that would break them. Unless a condition
+    /// fails, its leader has moved its pending dead letters.
     async fn prepare_deletion(
         &self,
         queue: &Queue,
         (unused, empty): (bool, bool),
         consent: LossConsent,
     ) -> Result<Option<(u64, u64)>, Refusal> {
-        match &self.replication {
+        if queue.has_unpublished_dead_letters(self.context()) {
+            Box::pin(self.wait_for_dead_letters_of(queue)).await?;
+        }
+        let counts = match &self.replication {
             Some(replication) => {
                 replication
                     .queue_calls
                     .prepare_deletion(queue, (unused, empty), consent)
-                    .await
+                    .await?
             }
-            None if unused || empty => Ok(Some(queue.begin_deletion_if(unused, empty))),
-            None => Ok(Some(queue.declare_ok_counts())),
+            None if unused || empty => Some(queue.begin_deletion_if(unused, empty)),
+            None => Some(queue.declare_ok_counts()),
+        };
+        let goes_ahead = counts.is_some_and(|(ready, consumers)| {
+            (!unused || consumers == 0) && (!empty || ready == 0)
+        });
+        if goes_ahead
+            && !Box::pin(self.engine.move_dead_letters_before_deletion(queue.id)).await
+            && consent == LossConsent::Withheld
+        {
+            if unused || empty {
+                self.cancel_deletion(queue);
+            }
+            let Queue { name, vhost, .. } = queue;
+            let what = format!(
+                "queue '{name}' in vhost '{vhost}' was not deleted: {DEFAULT_DEAD_LETTER_QUEUE} has \
+                 not stored its pending dead letters; check the nodes and their disks, and try again. \
+                 To give them up, run `sluicectl delete queue --accept-loss`"
+            );
+            return Err(Refusal::NoMajority { what: what.into() });
         }
+        Ok(counts)
     }
 
     /// Reopens a queue whose conditional deletion has not taken place.

@@ -1,7 +1,11 @@
-//! Saves the pending dead letters of a deleted queue, by way of a file (`dead_letter_files`).
+//! Saves the dead letters that a deleted queue still has, by way of a file (`dead_letter_files`).
 //!
-//! That needs no target and no room in the default dead-letter queue. The queue's leader saves them when
-//! it applies the deletion. So does any member that cannot rely on a leader, which can duplicate them.
+//! `before_deletion` has moved them, unless the queue's node was away, an operator has accepted their loss,
+//! or they died during the deletion. The queue's leader saves the rest when it applies the deletion. So does
+//! any member that cannot rely on a leader, which can duplicate them.
+//!
+//! A node that was away has the only copies. As in `unleased`, a crash or a failed write makes it apply the
+//! deletion again.
 
 use std::io::{self, Write};
 
@@ -15,8 +19,8 @@ use crate::base::offload;
 use crate::engine::Engine;
 use crate::engine::dead_letter_files::encode_dead_letter_for;
 use crate::format::dead_letter_file;
-use crate::queue::Queue;
 use crate::queue::observer::QueueEvent;
+use crate::queue::{Queue, QueueDriver};
 
 type Pending = (EntryId, DeathReason, DeadLetterWay);
 
@@ -58,6 +62,13 @@ impl Engine {
         });
         self.context.activity.record();
         if let Err(error) = written {
+            if matches!(queue.driver, QueueDriver::Logged(_)) && !self.has_lease() {
+                return self.context.fail(&format!(
+                    "failed to write the dead letters of the deleted queue '{}' in vhost '{}' to \
+                     {error}; check the disk and its free space, and start the node again",
+                    queue.name, queue.vhost,
+                ));
+            }
             tracing::error!(vhost = %queue.vhost, queue = %queue.name, %error,
                 "failed to write the dead letters of a deleted queue that go to \
                  {DEFAULT_DEAD_LETTER_QUEUE}; they are dropped; check the disk and its free space");

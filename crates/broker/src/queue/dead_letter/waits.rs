@@ -84,6 +84,27 @@ impl Queue {
         context.waiting_sources.add(DefaultQueue, self.id, at);
     }
 
+    /// Has the next tick create the default dead-letter queue, if it is missing.
+    pub(crate) fn request_default_queue(&self, context: &QueueContext) {
+        let sources = &context.waiting_sources;
+        sources.add(DefaultQueue, self.id, Timestamp(0));
+    }
+
+    /// Returns whether this node leads the queue, and it has pending dead letters.
+    pub(crate) fn leads_dead_letters(&self, context: &QueueContext) -> bool {
+        let count = self.with_state_unloaded(|state| state.machine.counts().dead_lettering);
+        count.is_some_and(|count| count > 0) && context.leads(self.driver)
+    }
+
+    /// Returns the lock that a deletion holds while it moves the pending dead letters.
+    pub(crate) fn dead_letter_move_lock(&self) -> Arc<tokio::sync::Mutex<()>> {
+        let lock = self.with_state(|state| {
+            let letters = state.dead_letters.get_or_insert_default();
+            Arc::clone(letters.move_lock.get_or_insert_default())
+        });
+        lock.unwrap_or_default()
+    }
+
     /// Publishes one held dead letter of each route again.
     pub(crate) fn try_held_routes(
         self: &Arc<Self>,

@@ -33,6 +33,17 @@ impl Queue {
         self.dead_letter_progress(context).is_some()
     }
 
+    /// Returns whether a deletion must publish or move dead letters first.
+    pub(crate) fn has_dead_letters_to_clear(&self, context: &QueueContext) -> bool {
+        self.has_unpublished_dead_letters(context) || self.leads_dead_letters(context)
+    }
+
+    /// Returns whether the `if-unused` and `if-empty` conditions are met now.
+    pub(crate) fn meets_deletion_conditions(&self, unused: bool, empty: bool) -> bool {
+        let counts = self.counts();
+        (!unused || counts.consumers == 0) && (!empty || counts.ready + counts.delayed == 0)
+    }
+
     /// Waits until the present dead letters are published, which needs the queue's files and metadata. A
     /// pending deletion does not time out meanwhile.
     pub(crate) async fn wait_for_dead_letters(&self, context: &QueueContext) {

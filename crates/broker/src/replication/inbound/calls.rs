@@ -33,14 +33,21 @@ impl Replication {
             {
                 self.spawn_purge(from, number, queue, call)
             }
-            Call::PrepareDelete { .. }
+            Call::PrepareDelete { unused, empty }
                 if let Some(queue) = self.local.led_queue(queue)
-                    && queue.has_unpublished_dead_letters(self.local.context())
+                    && queue.has_dead_letters_to_clear(self.local.context())
                     && let Some(this) = self.weak_self.upgrade() =>
             {
                 tokio::spawn(async move {
                     queue.wait_for_dead_letters(this.local.context()).await;
-                    let response = this.serve_call(from, queue.id, call);
+                    let engine = &this.local.engine;
+                    let is_ready = !queue.meets_deletion_conditions(unused, empty)
+                        || engine.move_dead_letters_before_deletion(queue.id).await;
+                    let response = if is_ready {
+                        this.serve_call(from, queue.id, call)
+                    } else {
+                        CallResponse::Error(WireError::Unavailable)
+                    };
                     this.local
                         .send_to(from, &Wire::Response { number, response });
                 });
