@@ -91,7 +91,16 @@ impl<C: ContentHandle> QueueMachine<C> {
         Some(self.last_used + self.rules.expires_after()?)
     }
 
+    /// Returns whether no message expires, as in a default dead-letter queue without an age limit. The
+    /// stored times stay as they were logged, so replicas agree whenever they learn of the settings.
+    pub fn ignores_expiry(&self) -> bool {
+        self.rules.ignores_expiry
+    }
+
     fn next_expiry(&self) -> Option<Timestamp> {
+        if self.ignores_expiry() {
+            return None;
+        }
         if let Some(expiring) = &self.expiry_heap {
             return expiring.next();
         }

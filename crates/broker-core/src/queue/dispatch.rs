@@ -356,7 +356,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn unexpired_head(&mut self, now: Timestamp, out: &mut Effects<C>) -> Option<TablePosition> {
         loop {
             let place = self.next_position()?;
-            if !self.table.get(place)?.expired(now) {
+            if !self.table.get(place)?.expired(now) || self.ignores_expiry() {
                 return Some(place);
             }
             self.dead_letter_or_drop(place, DeathReason::Expired, out);

@@ -108,6 +108,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the time by which messages count as expired. It stands still while a consumer waits.
     #[inline]
     pub(super) fn expiry_time(&self, now: Timestamp) -> Timestamp {
+        if self.rules.ignores_expiry {
+            return Timestamp(0);
+        }
         if self.held_back_since >= now {
             return now;
         }

@@ -45,6 +45,8 @@ pub(super) struct QueueRules {
     pub(super) max_bytes: u64,
     /// `NO_LIMIT` means that the queue has no message TTL.
     ttl_ms: u64,
+    /// Whether no message expires, whatever time it has stored.
+    pub(super) ignores_expiry: bool,
     /// `NO_LIMIT` means that the queue does not expire.
     expires_ms: u64,
     pub(super) delivery_limit: Option<u32>,
@@ -85,6 +87,7 @@ impl QueueRules {
             max_length: settings.max_length.unwrap_or(u64::MAX),
             max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
             ttl_ms: settings.message_ttl_ms.unwrap_or(NO_LIMIT),
+            ignores_expiry: settings.drops_by_source && settings.message_ttl_ms.is_none(),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
             isolates: settings.isolate_poison_messages,

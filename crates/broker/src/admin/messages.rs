@@ -317,13 +317,14 @@ fn queued_message(
     state: &QueueState,
     entry: &EntryView<'_, MessageRef>,
 ) -> QueuedMessage {
+    let expires_at = entry.expires_at.filter(|_| !state.machine.ignores_expiry());
     QueuedMessage {
         entry: entry.id.0,
         state: state_of(engine, state, entry),
         bytes: entry.bytes,
         priority: entry.priority,
         persistent: entry.persistent,
-        expires_at_ms: entry.expires_at.map(|at| at.0),
+        expires_at_ms: expires_at.map(|at| at.0),
         delivery_count: entry.delivery_count,
         acquired_count: entry.acquired_count,
         loaded: None,
