@@ -91,6 +91,25 @@ fn a_classic_delay_queue_keeps_what_its_full_target_refuses() {
 }
 
 #[test]
+fn a_flood_from_a_length_limit_is_kept_when_no_target_takes_it() {
+    for has_target in [false, true] {
+        let broker = BrokerProcess::start();
+        let channel = broker.channel();
+        if has_target {
+            let target = QueueSpec::durable("target").argument("x-max-length", 0);
+            channel.declare(&target.argument("x-overflow", "reject-publish"));
+        }
+        channel.declare(&with_target(QueueSpec::durable("source")));
+        channel.put_all("source", vec!["x".repeat(1 << 20); 80]);
+        // All die at once, which is more than a queue keeps as pending dead letters.
+        let policy = serde_json::json!({"pattern": "^source$", "definition": {"max-length": 0}});
+        broker.http().put("/api/policies/%2F/short", &policy);
+        expect_removed(&broker.http(), "source", "default_dead_letter_queue", 80);
+        expect_in_default_queue(&broker.http(), 80);
+    }
+}
+
+#[test]
 fn a_queue_that_ends_with_its_clients_drops_a_dead_letter_without_a_route() {
     let broker = BrokerProcess::start();
     let channel = broker.channel();

@@ -12,7 +12,8 @@ use crate::settings::{DeadLetterStrategy, QueueSettings};
 pub enum DeadLetterWay {
     /// It is removed.
     Drop,
-    /// It leaves its queue and is published once. It is dropped if no target takes it.
+    /// It leaves its queue and is published once. If no target takes it, it is dropped, unless it is an
+    /// [`DeadLetterCause::UntakenFlood`].
     PublishOnce,
     /// If no target takes it, it goes to the default dead-letter queue, where it gives way to others.
     KeepWhileRoom,
@@ -36,6 +37,8 @@ pub enum DeadLetterCause {
     Died(DeathReason),
     /// A length limit has removed it, and its queue has too many pending dead letters already.
     Flood,
+    /// It has left its queue in a flood, and no target has taken it.
+    UntakenFlood,
     /// It is a pending dead letter, which the queue may have kept under other settings.
     Pending(DeathReason),
     /// It is a pending dead letter of a queue that is deleted.
@@ -89,17 +92,19 @@ impl DeadLetterRules {
     /// Returns the way of a message.
     pub fn way(self, cause: DeadLetterCause) -> DeadLetterWay {
         use DeadLetterCause::{
-            Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted,
+            Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, UntakenFlood,
         };
         use DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
         use DeathReason::DeliveryLimit;
 
         let keeps_unrouted = self.uses_default_queue && !self.is_ephemeral;
         match cause {
-            Died(_) | Flood | Pending(_) if self.is_at_least_once => KeepUntilConfirmed,
+            Died(_) | Flood | UntakenFlood | Pending(_) if self.is_at_least_once => {
+                KeepUntilConfirmed
+            }
 
             Died(DeliveryLimit) | GivenUp | Diverged if self.uses_default_queue => Keep,
-            Died(_) if self.has_exchange && keeps_unrouted => KeepWhileRoom,
+            Died(_) | UntakenFlood if self.has_exchange && keeps_unrouted => KeepWhileRoom,
             Died(_) | Flood if self.has_exchange => PublishOnce,
 
             Pending(DeliveryLimit) => Keep,
@@ -109,7 +114,8 @@ impl DeadLetterRules {
             SourceDeleted(DeliveryLimit) if self.uses_default_queue => Keep,
             SourceDeleted(_) | DueWithoutRoute if keeps_unrouted => KeepWhileRoom,
 
-            Died(_) | Flood | SourceDeleted(_) | DueWithoutRoute | GivenUp | Diverged => Drop,
+            Died(_) | Flood | UntakenFlood | SourceDeleted(_) | DueWithoutRoute | GivenUp
+            | Diverged => Drop,
         }
     }
 }
@@ -117,7 +123,7 @@ impl DeadLetterRules {
 #[cfg(test)]
 mod tests {
     use super::DeadLetterCause::{
-        Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted,
+        Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, UntakenFlood,
     };
     use super::DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
     use super::DeathReason::{DeliveryLimit, Expired, MaxLength, Rejected};
@@ -159,6 +165,7 @@ mod tests {
             (Died(MaxLength), [Drop, room, all, once, once]),
             (Died(DeliveryLimit), [Keep, Keep, all, Keep, once]),
             (Flood, [Drop, once, all, once, once]),
+            (UntakenFlood, [Drop, room, all, Drop, Drop]),
             (Pending(Expired), [room, room, all, room, room]),
             (Pending(DeliveryLimit), [Keep, Keep, all, Keep, Keep]),
             (SourceDeleted(Expired), [room, room, Keep, Drop, Drop]),
@@ -177,7 +184,7 @@ mod tests {
 
     #[test]
     fn a_stronger_setting_never_keeps_less() {
-        let mut causes = vec![Flood, DueWithoutRoute, GivenUp, Diverged];
+        let mut causes = vec![Flood, UntakenFlood, DueWithoutRoute, GivenUp, Diverged];
         for reason in [Rejected, Expired, MaxLength, DeliveryLimit] {
             causes.extend([Died(reason), Pending(reason), SourceDeleted(reason)]);
         }

@@ -55,17 +55,19 @@ use std::sync::Arc;
 
 use amqp::{Properties, Table};
 use broker_core::ExchangeName;
-use broker_core::dead_letter::{self, DeadLetterWay, Death, inherited};
+use broker_core::dead_letter::{
+    self, DeadLetterCause, DeadLetterRules, DeadLetterWay, Death, DeathReason, inherited,
+};
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
-use broker_core::settings::DeliveryLimitCycles;
+use broker_core::settings::{DeliveryLimitCycles, Overflow, QueueSettings};
 
 use super::route::Route;
 use super::{Engine, delayed};
 use crate::base::clock;
 use crate::format::batch::{Blob, EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
-use crate::log::completion::DeadLetterAttempt;
+use crate::log::completion::{DeadLetterAttempt, SpareCopy};
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::queue::{Queue, QueueRole};
 use crate::stats::deaths::DeathStrategy;
@@ -161,6 +163,15 @@ fn routed_attempt_of(job: &DeadLetterJob, has_fixed_key: bool) -> DeadLetterAtte
     }
 }
 
+/// Returns whether this dead letter has left its queue in a flood, and is kept if no target takes it.
+fn is_kept_from_flood(job: &DeadLetterJob, settings: &QueueSettings) -> bool {
+    job.way == DeadLetterWay::PublishOnce
+        && job.reason == DeathReason::MaxLength
+        // A message that the queue has refused was never accepted.
+        && settings.overflow != Overflow::RejectPublishDlx
+        && DeadLetterRules::of(settings).way(DeadLetterCause::UntakenFlood).is_kept()
+}
+
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     if job.loaded.is_none() && queue.has_other_copies() && job.way.is_kept() {
         return engine.hold_dead_letter(queue, attempt_of(job), DeadLetterFailure::Unreadable);
@@ -194,6 +205,9 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
         _ => DeathStrategy::AtMostOnce,
     };
     match job.way {
+        _ if is_kept_from_flood(job, &settings) => {
+            engine.send_to_default_queue(queue, job, attempt, (strategy, if_dropped));
+        }
         DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
             queue.add_dead_letter_to_history(
                 &engine.context,
@@ -333,7 +347,16 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     for part in &parts {
         part.admit_internal(engine, &message);
     }
-    let attempt = (routed_attempt_of(job, new_key.is_some()), progress);
+    let spare = job
+        .loaded
+        .as_ref()
+        .filter(|_| is_kept_from_flood(job, &record.settings));
+    let spare = spare.map(|loaded| SpareCopy {
+        loaded: loaded.clone(),
+        delivery_count: job.delivery_count,
+        acquired_count: job.acquired_count,
+    });
+    let attempt = (routed_attempt_of(job, new_key.is_some()), progress, spare);
     engine.send_dead_letter(queue, attempt, job.removal(), &parts, |part| match &fresh {
         Some((meta, message)) if is_fresh(part) => (meta, message),
         _ => (&letter.meta, &message),

@@ -195,7 +195,7 @@ pub(crate) fn release(
     let parts = route.parts(engine, &progress);
     engine.send_dead_letter(
         store,
-        (attempt_of(job), progress),
+        (attempt_of(job), progress, None),
         job.removal(),
         &parts,
         |_| (&meta, &message),

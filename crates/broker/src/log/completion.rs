@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use super::RemovalBatchId;
 use super::republish_progress::RepublishProgress;
 use crate::client::channel_state::ChannelState;
+use crate::format::message_ref::LoadedBlob;
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::history::Removal;
 
@@ -215,6 +216,14 @@ pub(crate) struct DeadLetterAttempt {
     pub(crate) fallback: Option<DeathStrategy>,
 }
 
+/// What the default dead-letter queue needs of a dead letter that its source no longer has.
+#[derive(Clone)]
+pub(crate) struct SpareCopy {
+    pub(crate) loaded: LoadedBlob,
+    pub(crate) delivery_count: u32,
+    pub(crate) acquired_count: u32,
+}
+
 /// Collects the outcomes of a [`DeadLetterAttempt`].
 pub(crate) struct DeadLetterReceipt {
     pub(crate) queue: QueueId,
@@ -223,6 +232,8 @@ pub(crate) struct DeadLetterReceipt {
     pub(crate) progress: RepublishProgress,
     /// The entry for the source queue's history.
     pub(crate) removal: Removal,
+    /// Set if the message goes to the default dead-letter queue when every target refuses it.
+    pub(crate) spare: Option<SpareCopy>,
     /// The targets that have accepted the message in this attempt.
     accepted: Mutex<Vec<QueueId>>,
     pending: AtomicU32,
@@ -235,6 +246,7 @@ impl DeadLetterReceipt {
         attempt: DeadLetterAttempt,
         progress: RepublishProgress,
         removal: Removal,
+        spare: Option<SpareCopy>,
         outcome_count: u32,
     ) -> Self {
         Self {
@@ -242,6 +254,7 @@ impl DeadLetterReceipt {
             attempt,
             progress,
             removal,
+            spare,
             accepted: Mutex::default(),
             pending: AtomicU32::new(outcome_count),
             rejected: AtomicBool::new(false),

@@ -305,7 +305,7 @@ impl Queue {
 }
 
 /// A message to be published to its queue's dead-letter exchange.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DeadLetterJob {
     pub(crate) entry: EntryId,
     /// The message, or `None` if its stored bytes are damaged.
@@ -343,6 +343,8 @@ pub(crate) struct OutgoingDeadLetters {
     awaiting_lease: Vec<EntryId>,
     /// Those that wait for the default dead-letter queue, in order.
     awaiting_default_queue: Vec<EntryId>,
+    /// Those of a flood that wait for its creation. The queue no longer has them.
+    flood: Vec<DeadLetterJob>,
     /// How many have been added so far, and how many of them have been published.
     added: u64,
     published: u64,

@@ -19,6 +19,7 @@ use crate::engine::Engine;
 use crate::engine::dead_letter_files::encode_dead_letter_for;
 use crate::log::completion::DeadLetterAttempt;
 use crate::queue::Queue;
+use crate::queue::dead_letter::waits::DeadLetterWait;
 use crate::stats::history::{Removal, RemovalCause};
 
 /// No more dead letters are read once the unconfirmed ones have this size.
@@ -59,6 +60,8 @@ impl Engine {
                 return false;
             }
         }
+        // Those of a flood may have waited for the creation of the default queue.
+        self.resend_dead_letters(&queue, DeadLetterWait::DefaultQueue);
         true
     }
 

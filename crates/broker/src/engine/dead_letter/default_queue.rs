@@ -1,6 +1,7 @@
 //! Moves messages that would otherwise be lost to the default dead-letter queue of their vhost.
 //!
-//! The source queue keeps each message as a pending dead letter until that queue has stored it.
+//! The source queue keeps each message as a pending dead letter until that queue has stored it. Only
+//! one of a flood has left its source already.
 
 use std::sync::Arc;
 
@@ -85,12 +86,23 @@ impl Engine {
         (strategy, if_dropped): (DeathStrategy, RemovalReason),
     ) {
         attempt.fallback = Some(strategy);
-        let gives_way = attempt.way == DeadLetterWay::KeepWhileRoom;
+        let gives_way = attempt.way <= DeadLetterWay::KeepWhileRoom;
         let Some(mut letter) = DeadLetter::with_any_headers(source, job) else {
+            if !attempt.way.is_kept() {
+                let outcome = RemovalReason::Unreadable;
+                return self.finish_dead_letter(source, attempt, job.removal(), outcome);
+            }
             return self.hold_dead_letter(source, attempt, DeadLetterFailure::Unreadable);
         };
         let Some(target) = self.default_queue_of(&source.vhost) else {
-            return source.wait_for_default_queue(&self.context, job.entry, Timestamp(0));
+            return if attempt.way.is_kept() {
+                source.wait_for_default_queue(&self.context, job.entry, Timestamp(0))
+            } else if self.has_lease() {
+                source.keep_until_default_queue(&self.context, job.clone())
+            } else {
+                // It would wait in memory for as long as the outage lasts.
+                self.finish_dead_letter(source, attempt, job.removal(), if_dropped)
+            };
         };
         if gives_way && let Some(marked) = mark_giving_way(Properties::trusted(&letter.properties))
         {
@@ -114,7 +126,7 @@ impl Engine {
         }
         let route = Arc::new(Route::of(std::iter::once(target)));
         route.admit_internal(self, &message);
-        let attempt = (attempt, job.progress.clone());
+        let attempt = (attempt, job.progress.clone(), None);
         self.send_dead_letter(source, attempt, job.removal(), &[route], |_| {
             (&letter.meta, &message)
         });

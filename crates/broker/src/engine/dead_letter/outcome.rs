@@ -2,7 +2,7 @@
 //!
 //! | Way | No target has it | Some have it | All have it |
 //! |---|---|---|---|
-//! | `PublishOnce` | dropped and counted | done | done |
+//! | `PublishOnce` | dropped and counted; in a flood, the default dead-letter queue | done | done |
 //! | `KeepWhileRoom`, `Keep` | the default dead-letter queue | done | done |
 //! | `KeepUntilConfirmed` | retried | retried for the others | done |
 
@@ -17,9 +17,10 @@ use crate::engine::Engine;
 use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
 use crate::format::batch::{EntryMeta, NewMessage};
-use crate::log::completion::{Completion, DeadLetterAttempt, DeadLetterReceipt};
+use crate::log::completion::{Completion, DeadLetterAttempt, DeadLetterReceipt, SpareCopy};
 use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
+use crate::queue::dead_letter::DeadLetterJob;
 use crate::stats::deaths::DeathStrategy;
 use crate::stats::history::{DESTINATIONS_MAX, Removal};
 use crate::stats::incidents::DeadLetterFailure;
@@ -30,7 +31,7 @@ impl Engine {
     pub(in crate::engine) fn send_dead_letter<'a>(
         &self,
         source: &Arc<Queue>,
-        (attempt, progress): (DeadLetterAttempt, RepublishProgress),
+        (attempt, progress, spare): (DeadLetterAttempt, RepublishProgress, Option<SpareCopy>),
         mut removal: Removal,
         parts: &[Arc<Route>],
         copy_for: impl Fn(&Route) -> (&'a EntryMeta, &'a NewMessage<'a>),
@@ -48,7 +49,8 @@ impl Engine {
             self.context.dead_letters_in_flight.submit();
         }
         let outcomes: u32 = parts.iter().map(|part| part.outcome_count()).sum();
-        let receipt = DeadLetterReceipt::new(source.id, attempt, progress, removal, outcomes);
+        let receipt =
+            DeadLetterReceipt::new(source.id, attempt, progress, removal, spare, outcomes);
         let (receipt, mut turn) = (Arc::new(receipt), TransientBatch::default());
         for part in parts {
             let (meta, message) = copy_for(part);
@@ -87,7 +89,7 @@ impl Engine {
         };
         let mut progress = receipt.progress.clone();
         match attempt.way {
-            _ if attempt.fallback.is_some() => {
+            _ if attempt.fallback.is_some() && attempt.way.is_kept() => {
                 source.wait_for_default_queue(
                     &self.context,
                     attempt.entry,
@@ -112,6 +114,21 @@ impl Engine {
                 self.with_queue(source, |deferred| {
                     source.resend_dead_letters(&self.context, &[attempt.entry], deferred)
                 });
+            }
+            DeadLetterWay::PublishOnce if let Some(spare) = receipt.spare.clone() => {
+                progress.is_refused = true;
+                let job = DeadLetterJob {
+                    entry: attempt.entry,
+                    loaded: Some(spare.loaded),
+                    reason: attempt.reason,
+                    delivery_count: spare.delivery_count,
+                    acquired_count: spare.acquired_count,
+                    way: attempt.way,
+                    history: None,
+                    progress,
+                };
+                let outcome = (DeathStrategy::AtMostOnce, RemovalReason::DeadLetterRefused);
+                self.send_to_default_queue(source, &job, attempt, outcome);
             }
             DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
                 self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLetterRefused);

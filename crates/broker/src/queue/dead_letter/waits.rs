@@ -11,6 +11,7 @@ use broker_core::queue::{EntryId, EntryState};
 use parking_lot::Mutex;
 
 use self::DeadLetterWait::{DefaultQueue, DiskSpace, Lease, Room, Target};
+use super::DeadLetterJob;
 use crate::base::clock;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueState};
@@ -82,6 +83,13 @@ impl Queue {
         let letters = state.dead_letters.get_or_insert_default();
         letters.awaiting_default_queue.push(entry);
         context.waiting_sources.add(DefaultQueue, self.id, at);
+    }
+
+    /// Keeps a dead letter of a flood in memory until the default dead-letter queue is created.
+    pub(crate) fn keep_until_default_queue(&self, context: &QueueContext, job: DeadLetterJob) {
+        let Some(mut state) = self.lock() else { return };
+        state.dead_letters.get_or_insert_default().flood.push(job);
+        self.request_default_queue(context);
     }
 
     /// Has the next tick create the default dead-letter queue, if it is missing.
@@ -162,6 +170,13 @@ impl Queue {
         }
         let Some(mut state) = self.lock() else { return };
         let letters = state.dead_letters.get_or_insert_default();
+        if wait == DefaultQueue {
+            for job in mem::take(&mut letters.flood) {
+                context.dead_letters_in_flight.submit();
+                deferred.has_dead_letters = true;
+                letters.push(job);
+            }
+        }
         let entries = mem::take(match wait {
             // Another thread has later ones, which would overtake these.
             Lease if letters.is_publishing || !letters.jobs.is_empty() => return,
