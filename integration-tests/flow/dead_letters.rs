@@ -130,6 +130,25 @@ fn at_least_once_keeps_what_exceeds_its_length_limit_until_the_target_exists() {
     channel.expect_ready("source", 100);
 }
 
+/// The simulator's caretaker relies on this.
+#[test]
+fn an_unrelated_exchange_retries_the_dead_letters_that_a_target_has_refused() {
+    let broker = BrokerProcess::start();
+    let channel = broker.channel();
+    let target = QueueSpec::durable("target").argument("x-max-length", 1);
+    channel.declare(&target.argument("x-overflow", "reject-publish"));
+    channel.put_all("target", ["first"]);
+    channel.declare(&at_least_once());
+    channel.put_all("source", ["held"]);
+    channel.discard(&channel.get_soon("source"));
+    expect_soon("the held dead letter", &true, || {
+        broker.http().get("/api/queues/%2F/source")["dead_letters_held"].is_object()
+    });
+    assert_eq!(channel.purge("target"), 1);
+    channel.declare_exchange(&ExchangeSpec::durable("unrelated", "fanout"));
+    assert_eq!(channel.get_soon("target").text(), "held");
+}
+
 #[test]
 fn a_deletion_moves_the_pending_dead_letters_even_to_a_full_default_queue() {
     let broker = BrokerProcess::start_with(&[SMALL]);
