@@ -77,6 +77,21 @@ fn a_lowered_size_limit_removes_nothing() {
 }
 
 #[test]
+fn dead_letters_that_give_way_block_nobody_after_the_limit_is_lowered() {
+    let mut broker = BrokerProcess::start();
+    let channel = broker.channel();
+    channel.declare(&with_target(QueueSpec::durable("source")).argument("x-message-ttl", 1));
+    channel.put_all("source", vec!["x".repeat(1_000); 100]);
+    expect_in_default_queue(&broker.http(), 100);
+    broker.terminate();
+    broker.add_settings([SMALL.to_owned()]);
+    broker.restart();
+    expect_why(&broker.http(), DEFAULT_QUEUE, "it blocks its publishers");
+    exhaust(&broker.channel(), 3);
+    expect_removed(&broker.http(), "work", "default_dead_letter_queue", 3);
+}
+
+#[test]
 fn a_classic_delay_queue_keeps_what_its_full_target_refuses() {
     let broker = BrokerProcess::start();
     let channel = broker.channel();

@@ -1,12 +1,12 @@
 //! Measures the room for dead letters, and blocks the publishers of the queues whose dead letters have
 //! none. Every node does so for its own publishers, from its replicas and the leaders' statistics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use broker_core::Timestamp;
 use broker_core::dead_letter::DeadLetterBlock;
 use broker_core::queue::QueueCounts;
+use broker_core::{Timestamp, VhostName};
 
 use crate::engine::Engine;
 use crate::engine::route::Route;
@@ -45,8 +45,14 @@ impl Engine {
         }
         let files_max = self.context.flow.options.parked_disk_max_bytes;
         room.set_measured(measured, self.dead_letter_files.bytes() > files_max);
+        let blocked = self.check_backlogs(now, counts_of);
+        for (queue, _, demand_bytes) in &mut demands {
+            // After its space has shrunk, those that give way can fill it, and nothing arrives.
+            if blocked.contains(&queue.vhost) {
+                *demand_bytes = u64::MAX;
+            }
+        }
         self.enforce_default_queue_limits(demands);
-        self.check_backlogs(now, counts_of);
     }
 
     fn measure(&self, bytes: u64, queues: u64, others_bytes: u64) -> MeasuredQueue {
@@ -62,8 +68,14 @@ impl Engine {
         }
     }
 
-    fn check_backlogs(&self, now: Timestamp, counts_of: impl Fn(&Queue) -> QueueCounts) {
+    /// Returns the vhosts in which a queue blocks its publishers because the default queue is full.
+    fn check_backlogs(
+        &self,
+        now: Timestamp,
+        counts_of: impl Fn(&Queue) -> QueueCounts,
+    ) -> BTreeSet<VhostName> {
         let room = &self.context.dead_letter_room;
+        let mut blocked = BTreeSet::new();
         for (id, mut backlog) in room.backlogs() {
             let Some(queue) = self.context.queue(id) else {
                 room.set_backlog(id, None);
@@ -75,6 +87,9 @@ impl Engine {
             let pending = (counts.dead_lettering, counts.dead_lettering_bytes);
             let block = backlog.update(now, &self.settings_of(&queue), pending, full_at_bytes);
             self.block_publishers(&queue, block);
+            if block == Some(DeadLetterBlock::DefaultQueue) {
+                blocked.insert(queue.vhost.clone());
+            }
             if counts.dead_lettering > 0 {
                 room.set_backlog(id, Some(backlog));
                 continue;
@@ -86,6 +101,7 @@ impl Engine {
                 room.add_backlog(id);
             }
         }
+        blocked
     }
 
     fn block_publishers(&self, queue: &Arc<Queue>, block: Option<DeadLetterBlock>) {
