@@ -27,6 +27,15 @@ fn at_least_once() -> QueueSpec {
     with_target(QueueSpec::quorum("source")).argument("x-dead-letter-strategy", "at-least-once")
 }
 
+/// Declares the queue `target`, which refuses messages until it is purged.
+fn declare_full_target(channel: &Channel) {
+    let target = QueueSpec::durable("target")
+        .argument("x-max-length", 1)
+        .argument("x-overflow", "reject-publish");
+    channel.declare(&target);
+    channel.put_all("target", ["first"]);
+}
+
 #[track_caller]
 fn expect_in_default_queue(http: &Http, count: u64) {
     let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
@@ -238,6 +247,34 @@ fn a_delayed_message_without_a_route_is_kept() {
         assert!(channel.publish_confirmed(&Publication::new("later", "key", text).with(delayed)));
     }
     expect_in_default_queue(&broker.http(), 10);
+}
+
+#[test]
+fn a_full_target_does_not_block_the_publishers_of_a_delayed_exchange() {
+    let broker = BrokerProcess::start();
+    let channel = broker.channel();
+    let exchange = ExchangeSpec::durable("later", "x-delayed-message");
+    channel.declare_exchange(&exchange.argument("x-delayed-type", "direct"));
+    declare_full_target(&channel);
+    channel.declare(&QueueSpec::durable("healthy"));
+    for queue in ["target", "healthy"] {
+        channel.bind(queue, "later", queue);
+    }
+    let publish_later = |key: &str, body: Vec<u8>| {
+        let delayed = Properties::persistent().header("x-delay", 1);
+        assert!(channel.publish_confirmed(&Publication::new("later", key, body).with(delayed)));
+    };
+    for _ in 0..7 {
+        publish_later("target", vec![0; 10 << 20]);
+    }
+    // The block of a later backlog shows that the first one has been judged.
+    channel.declare(&at_least_once().argument("x-message-ttl", 1));
+    for _ in 0..7 {
+        assert!(channel.publish_confirmed(&Publication::to_queue("source", vec![0; 10 << 20])));
+    }
+    expect_why(&broker.http(), "source", "it blocks its publishers");
+    publish_later("healthy", b"on time".to_vec());
+    assert_eq!(channel.get_soon("healthy").text(), "on time");
 }
 
 #[test]

@@ -86,6 +86,8 @@ impl Engine {
             let full_at_bytes = full.map(|full| full.space.bytes_max);
             let pending = (counts.dead_lettering, counts.dead_lettering_bytes);
             let block = backlog.update(now, &self.settings_of(&queue), pending, full_at_bytes);
+            // The publishers of a delayed exchange have not asked for at-least-once.
+            let block = block.filter(|_| !queue.is_delay_store());
             self.block_publishers(&queue, block);
             if block == Some(DeadLetterBlock::DefaultQueue) {
                 blocked.insert(queue.vhost.clone());
