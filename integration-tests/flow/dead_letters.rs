@@ -334,6 +334,25 @@ fn a_flood_of_failures_blocks_only_its_own_publishers_and_why_names_the_way_out(
 }
 
 #[test]
+fn a_dead_letter_that_waits_for_the_default_queue_tries_its_own_target_again() {
+    let broker = BrokerProcess::start_with(&[SMALL]);
+    let channel = fill_default_queue(&broker);
+    declare_full_target(&channel);
+    channel.declare(&with_target(without_retries("source")));
+    channel.put_all("source", ["failed"]);
+    channel.requeue(&channel.get_soon("source"));
+    expect_why(
+        &broker.http(),
+        "source",
+        "the default dead-letter queue is full",
+    );
+    assert_eq!(channel.purge("target"), 1);
+    // A new queue causes a retry.
+    channel.declare(&QueueSpec::durable("other"));
+    assert_eq!(channel.get_soon("target").text(), "failed");
+}
+
+#[test]
 fn a_result_without_a_place_outlasts_its_timeout_and_every_ack_waits_for_it() {
     let broker = BrokerProcess::start_with(&[SMALL, "flow.hold_timeout=100ms"]);
     let (http, control) = (broker.http(), fill_default_queue(&broker));

@@ -119,6 +119,13 @@ impl ProgressTable {
         self.0.insert(entry, progress);
     }
 
+    /// Lets the next attempt of a refused dead letter try its targets again.
+    pub(crate) fn forget_refusal(&mut self, entry: EntryId) {
+        if let Some(progress) = self.0.get_mut(&entry) {
+            progress.is_refused = false;
+        }
+    }
+
     /// Removes the row of a message that has left its queue.
     pub(crate) fn remove(&mut self, entry: EntryId) {
         self.0.remove(&entry);

@@ -236,6 +236,8 @@ impl Queue {
             if state.machine.entry(entry).is_some() {
                 let letters = state.dead_letters.get_or_insert_default();
                 letters.held_routes.add(entry, attempt.route);
+                // Its own targets may have room before the default dead-letter queue does.
+                letters.progress.forget_refusal(entry);
             }
             let wait = match why {
                 DeadLetterFailure::DefaultQueueFull => Room,
