@@ -1,6 +1,7 @@
 //! A dead letter is never dropped for want of a place, and only those who cause it are blocked.
 
 use integration_tests::http::Http;
+use integration_tests::request::exchange_bind;
 use integration_tests::{
     BrokerProcess, Channel, ExchangeSpec, Properties, Publication, QueueSpec, SettingsFile,
     expect_soon,
@@ -275,6 +276,32 @@ fn a_full_target_does_not_block_the_publishers_of_a_delayed_exchange() {
     expect_why(&broker.http(), "source", "it blocks its publishers");
     publish_later("healthy", b"on time".to_vec());
     assert_eq!(channel.get_soon("healthy").text(), "on time");
+}
+
+#[test]
+fn a_delayed_message_that_waits_for_room_enters_a_history_once() {
+    let broker = BrokerProcess::start_with(&[SMALL]);
+    let channel = fill_default_queue(&broker);
+    let exchange = ExchangeSpec::durable("later", "x-delayed-message");
+    channel.declare_exchange(&exchange.argument("x-delayed-type", "direct"));
+    channel.declare_exchange(&ExchangeSpec::durable("history", "x-recent-history"));
+    channel.call(&exchange_bind("history", "later", "held"));
+    channel.bind(DEFAULT_QUEUE, "later", "held");
+    for queue in ["marker", "late"] {
+        channel.declare(&QueueSpec::durable(queue));
+    }
+    channel.bind("marker", "later", "marker");
+    for key in ["held", "marker"] {
+        let delayed = Properties::persistent().header("x-delay", 1);
+        assert!(channel.publish_confirmed(&Publication::new("later", key, key).with(delayed)));
+    }
+    // The earlier message has been tried by now.
+    assert_eq!(channel.get_soon("marker").text(), "marker");
+    assert_eq!(channel.purge(DEFAULT_QUEUE), 3);
+    channel.expect_ready(DEFAULT_QUEUE, 1);
+    channel.bind("late", "history", "");
+    channel.expect_ready("late", 1);
+    assert_eq!(channel.take_all("late"), ["held"]);
 }
 
 #[test]

@@ -151,6 +151,7 @@ pub(crate) fn release(
         has_bcc: blob.has_bcc,
     };
     let mut progress = job.progress.clone();
+    engine.check_room_on(&route, &progress)?;
     if !progress.in_histories {
         for history in &routed.histories {
             engine
@@ -159,7 +160,6 @@ pub(crate) fn release(
         }
         progress.in_histories = !routed.histories.is_empty();
     }
-    engine.check_room_on(&route, &progress)?;
     route.send_replies_once(engine, &message, &mut progress);
     if route.is_empty() && !route.has_replies() {
         let outcome = if progress.is_accepted() || progress.in_histories {
