@@ -5,7 +5,7 @@
 //! One blocking task writes all that has been given up since its last turn. The acks behind a message
 //! wait for that file too.
 //!
-//! While that queue is full, or too many files wait for it, such publishes do not time out. What is given
+//! While that queue is full, or too many files wait for it, the hold timeout gives up none. What is given
 //! up all the same, as at a stop, enters it regardless. A message is dropped only if that queue is off,
 //! or the file cannot be written.
 
