@@ -36,6 +36,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::missing_node;
 use super::policy_files::{
     assert_file_objects, assert_file_policies, assert_owned_by_files,
     assert_unchanged_on_a_standalone_node, await_superseded, policy_directory, with_policies,
@@ -256,6 +257,7 @@ fn a_cluster_opens_whole_and_its_backup_is_restored_whole() {
         return;
     }
     RELEASE.open_and_restore_cluster();
+    missing_node::open_with_a_majority(&RELEASE);
     for root in [RELEASE.unpack("three-nodes"), RELEASE.restored_cluster()] {
         assert_revisions(root.path());
     }
