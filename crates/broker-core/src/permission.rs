@@ -47,11 +47,13 @@ pub fn has_monitoring_tag(tags: &[Box<str>]) -> bool {
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum Operation<'a> {
-    /// `exchange.declare`.
+    /// An `exchange.declare` that may create the exchange.
     ExchangeDeclare {
         exchange: &'a str,
         arguments: &'a Table,
     },
+    /// Declaring an exchange that exists.
+    ExchangeConfigure { exchange: &'a str },
     /// A passive `exchange.declare`.
     ExchangeDeclarePassive { exchange: &'a str },
     /// `exchange.delete`.
@@ -156,6 +158,7 @@ impl<'a> Operation<'a> {
                 needs
             }
             Operation::ExchangeDelete { exchange }
+            | Operation::ExchangeConfigure { exchange }
             | Operation::ExchangeDeclarePassive { exchange } => {
                 SmallVec::from([required(Configure, Exchange, exchange)])
             }
@@ -184,6 +187,20 @@ impl<'a> Operation<'a> {
             Operation::Publish { exchange } => {
                 SmallVec::from([required(Write, Exchange, exchange)])
             }
+        }
+    }
+
+    /// Returns what this declaration amounts to if its object exists. A user who may do only that is
+    /// answered from the metadata, because a proposal would create an object that was deleted meanwhile.
+    // rabbitmq: the permissions for an alternate or a dead-letter exchange are checked only at the creation
+    #[must_use]
+    pub fn as_redeclaration(&self) -> Self {
+        match *self {
+            Operation::ExchangeDeclare { exchange, .. } => {
+                Operation::ExchangeConfigure { exchange }
+            }
+            Operation::QueueDeclare { queue, .. } => Operation::QueueConfigure { queue },
+            other => other,
         }
     }
 
@@ -218,19 +235,18 @@ impl Metadata {
         vhost: &VhostName,
         operation: &Operation<'_>,
     ) -> Result<()> {
-        self.check_access_by(user, vhost, operation, |need| {
+        Self::check_access_by(user, vhost, operation, |need| {
             self.has_permission(user, vhost, need)
         })
     }
 
     fn check_access_by(
-        &self,
         user: &UserName,
         vhost: &VhostName,
         operation: &Operation<'_>,
         has: impl Fn(RequiredPermission<'_>) -> bool,
     ) -> Result<()> {
-        for need in self.needed_permissions(vhost, operation) {
+        for need in operation.required_permissions() {
             if !need.alternatives(operation).any(&has) {
                 return Err(Refusal::AccessRefused {
                     permission: need.permission,
@@ -244,31 +260,6 @@ impl Metadata {
             }
         }
         Ok(())
-    }
-
-    fn needed_permissions<'a>(
-        &self,
-        vhost: &VhostName,
-        operation: &Operation<'a>,
-    ) -> SmallVec<RequiredPermission<'a>, 3> {
-        let mut needs = operation.required_permissions();
-        // rabbitmq: permissions for the alternate exchange are checked only when the exchange is
-        // created.
-        if self.exists_already(vhost, operation) {
-            needs.truncate(1);
-        }
-        needs
-    }
-
-    /// Returns whether the operation declares an exchange that already exists.
-    fn exists_already(&self, vhost: &VhostName, operation: &Operation<'_>) -> bool {
-        let Ok(vhost) = self.vhost(vhost) else {
-            return false;
-        };
-        match operation {
-            Operation::ExchangeDeclare { exchange, .. } => vhost.exchange(exchange).is_some(),
-            _ => false,
-        }
     }
 
     fn has_permission(

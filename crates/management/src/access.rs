@@ -331,6 +331,23 @@ impl Caller {
         Ok(())
     }
 
+    /// Fails unless the caller may declare an object that exists. Returns why the caller may not create
+    /// it, if that is so. The answer then comes from this node's metadata, which must be current.
+    pub(crate) async fn authorize_declaration(
+        &self,
+        api: &Api,
+        vhost: &VhostName,
+        declare: &Operation<'_>,
+    ) -> Result<Option<ApiError>> {
+        let creation_refusal = self.authorize(api, vhost, declare).await.err();
+        if creation_refusal.is_some() {
+            self.authorize(api, vhost, &declare.as_redeclaration())
+                .await?;
+            api.require_current_metadata().await?;
+        }
+        Ok(creation_refusal)
+    }
+
     /// Fails unless the caller's topic permissions allow the key on the exchange.
     pub(crate) async fn authorize_key(
         &self,

@@ -10,7 +10,7 @@ use super::event::MetadataEvent;
 use super::record::{Binding, ExchangeRecord};
 use super::size_limits::EXCHANGES_MAX;
 use super::vhost::Vhost;
-use super::{Metadata, check_capacity, check_name_length};
+use super::{Metadata, MetadataChange, check_capacity, check_name_length};
 use crate::arguments::{compare_flag, compare_text, compare_value};
 use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeCheckError, ExchangeKind, check_arguments};
 use crate::ids::QueueId;
@@ -42,6 +42,22 @@ pub(super) enum DeclareExchangeAction {
 }
 
 impl Metadata {
+    /// Returns whether a change declares an exchange that exists. This answers a user who may not
+    /// create the exchange.
+    ///
+    /// # Errors
+    /// The same as for applying the declaration.
+    pub fn redeclares_exchange(&self, change: &MetadataChange) -> Result<bool> {
+        if let MetadataChange::DeclareExchange {
+            vhost, exchange, ..
+        } = change
+            && self.vhost(vhost)?.exchange(exchange.as_str()).is_some()
+        {
+            return self.check(change).map(|()| true);
+        }
+        Ok(false)
+    }
+
     /// Validates a declaration in RabbitMQ's order: the default exchange, the type, then either
     /// equivalence with the existing exchange or the rules for a new one.
     // rabbitmq: exchange.declare

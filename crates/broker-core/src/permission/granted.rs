@@ -20,7 +20,7 @@ impl Metadata {
         operation: &Operation<'_>,
         allows: impl Fn(&AccessRequest<'_>) -> bool,
     ) -> Result<()> {
-        self.check_access_by(user, vhost, operation, |need| allows(&request(vhost, need)))
+        Self::check_access_by(user, vhost, operation, |need| allows(&request(vhost, need)))
     }
 
     /// Returns what [`Metadata::check_granted_access`] may ask, in its order. A passive declaration
@@ -31,7 +31,7 @@ impl Metadata {
         operation: &Operation<'_>,
     ) -> Vec<AccessRequest<'static>> {
         let mut requests = Vec::new();
-        for need in self.needed_permissions(vhost, operation) {
+        for need in operation.required_permissions() {
             let alternatives = need.alternatives(operation);
             requests.extend(alternatives.map(|need| request(vhost, need).to_static()));
         }

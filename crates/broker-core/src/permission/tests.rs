@@ -107,6 +107,26 @@ fn check_needs(operation: Operation<'_>, needed: &str) {
 }
 
 #[test]
+fn only_an_equivalent_declaration_of_an_existing_exchange_is_a_redeclaration() {
+    let metadata = PermissionFixture::with(".*", "^$", "^$").metadata;
+    let redeclares = |exchange: &str, exchange_type: &str| {
+        let change = MetadataChange::DeclareExchange {
+            vhost: VHOST.into(),
+            exchange: exchange.into(),
+            exchange_type: exchange_type.into(),
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: Table::new(),
+        };
+        metadata.redeclares_exchange(&change).ok()
+    };
+    assert_eq!(redeclares("x", "topic"), Some(true));
+    assert_eq!(redeclares("x", "fanout"), None);
+    assert_eq!(redeclares("deleted", "topic"), Some(false));
+}
+
+#[test]
 fn each_operation_asks_for_its_permissions_and_no_other() {
     let none = Table::new();
     let alternate = table("alternate-exchange", "ae");
@@ -125,14 +145,13 @@ fn each_operation_asks_for_its_permissions_and_no_other() {
         },
         "cwr",
     );
-    // The exchange exists, so the permissions for its alternate exchange are not checked again.
-    check_needs(
-        Operation::ExchangeDeclare {
-            exchange: "x",
-            arguments: &alternate,
-        },
-        "c",
-    );
+    // The exchange exists, but may be deleted before a proposed declaration is applied.
+    let declare = Operation::ExchangeDeclare {
+        exchange: "x",
+        arguments: &alternate,
+    };
+    check_needs(declare, "cwr");
+    check_needs(declare.as_redeclaration(), "c");
     check_needs(Operation::ExchangeDeclarePassive { exchange: "x" }, "any");
     check_needs(Operation::ExchangeDelete { exchange: "x" }, "c");
     check_needs(

@@ -99,6 +99,20 @@ impl ChannelAccess {
         self.check(node, operation)
     }
 
+    /// Checks that the user may declare an object that exists. Returns why the user may not create it,
+    /// if that is so.
+    pub(crate) async fn authorize_declaration(
+        &self,
+        node: &Node,
+        declare: &Operation<'_>,
+    ) -> Result<Option<Refusal>, Refusal> {
+        let creation_refusal = self.authorize(node, declare).await.err();
+        if creation_refusal.is_some() {
+            self.authorize(node, &declare.as_redeclaration()).await?;
+        }
+        Ok(creation_refusal)
+    }
+
     /// Like [`ChannelAccess::authorize`], but refuses what a server has not allowed yet.
     pub(crate) fn check(&self, node: &Node, operation: &Operation<'_>) -> Result<(), Refusal> {
         if self.is_operator {

@@ -163,7 +163,9 @@ async fn put(
         exchange: name.as_str(),
         arguments: &arguments,
     };
-    caller.authorize(&api, &vhost, &operation).await?;
+    let creation_refusal = caller
+        .authorize_declaration(&api, &vhost, &operation)
+        .await?;
     let change = MetadataChange::DeclareExchange {
         vhost,
         exchange: name,
@@ -173,6 +175,10 @@ async fn put(
         internal: body.flag("internal")?,
         arguments,
     };
+    if let Some(refusal) = creation_refusal {
+        let exists = api.broker().metadata().redeclares_exchange(&change)?;
+        return exists.then_some(StatusCode::NO_CONTENT).ok_or(refusal);
+    }
     let outcome = api.broker().apply_as(&change, caller.broker_user()).await?;
     Ok(put_status(&outcome))
 }

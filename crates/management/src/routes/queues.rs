@@ -398,13 +398,9 @@ async fn put(
         queue: queue.as_str(),
         arguments: &arguments,
     };
-    let creation_refusal = caller.authorize(&api, &vhost, &operation).await.err();
-    if creation_refusal.is_some() {
-        let redeclare = Operation::QueueConfigure {
-            queue: queue.as_str(),
-        };
-        caller.authorize(&api, &vhost, &redeclare).await?;
-    }
+    let creation_refusal = caller
+        .authorize_declaration(&api, &vhost, &operation)
+        .await?;
     if let Some(node) = node
         && api.broker().cluster_node() != Some(node)
         && find(&api, &caller, &vhost, queue.as_str()).is_err()

@@ -197,16 +197,23 @@ impl Channel {
         }
         // rabbitmq: an unknown type is reported even to a user who may not declare the exchange
         ExchangeKind::parse(&declare.exchange_type)?;
-        self.access
-            .authorize(
-                &self.node,
-                &Operation::ExchangeDeclare {
-                    exchange: declare.exchange.as_str(),
-                    arguments: &declare.arguments,
-                },
-            )
+        let create = Operation::ExchangeDeclare {
+            exchange: declare.exchange.as_str(),
+            arguments: &declare.arguments,
+        };
+        let creation_refusal = self
+            .access
+            .authorize_declaration(&self.node, &create)
             .await?;
-        self.apply_change(MetadataChange::DeclareExchange {
+        if creation_refusal.is_some() && self.node.is_cut_off() {
+            let what = format!(
+                "exchange '{}' in vhost '{vhost}' was not declared: this node is cut off from the \
+                 majority of its cluster; try another node",
+                declare.exchange
+            );
+            return Err(Refusal::NoMajority { what: what.into() });
+        }
+        let change = MetadataChange::DeclareExchange {
             vhost,
             exchange: declare.exchange,
             exchange_type: declare.exchange_type.into(),
@@ -214,8 +221,17 @@ impl Channel {
             auto_delete: declare.auto_delete,
             internal: declare.internal,
             arguments: declare.arguments,
-        })
-        .await?;
+        };
+        if let Some(refusal) = creation_refusal {
+            let exists = self
+                .node
+                .engine
+                .metadata
+                .read()
+                .redeclares_exchange(&change)?;
+            return exists.then_some(()).ok_or(refusal);
+        }
+        self.apply_change(change).await?;
         Ok(())
     }
 
@@ -339,13 +355,10 @@ impl Channel {
             queue: queue.as_str(),
             arguments: &declare.arguments,
         };
-        let creation_refusal = self.access.authorize(&self.node, &create).await.err();
-        if creation_refusal.is_some() {
-            let redeclare = Operation::QueueConfigure {
-                queue: queue.as_str(),
-            };
-            self.access.authorize(&self.node, &redeclare).await?;
-        }
+        let creation_refusal = self
+            .access
+            .authorize_declaration(&self.node, &create)
+            .await?;
         let declaration = QueueDeclaration {
             vhost: self.vhost(),
             queue,
