@@ -22,6 +22,7 @@ use broker_core::{Refusal, UserName, VhostName};
 use settings::Auth;
 use tokio::time::{Instant, sleep};
 
+use crate::migrate;
 use crate::revisions::{FileRevisions, FileSet, Revision};
 
 /// The maximum number of users listed in the log at startup.
@@ -61,11 +62,10 @@ fn unfinished_setup(metadata: &Metadata) -> Option<&PolicyValue> {
     Some(user)
 }
 
-/// Returns whether the broker is new. Data of a release before 0.3.0 does not record that its users
-/// were deleted, and is recognized by its virtual hosts.
+/// Returns whether the broker is new.
 fn awaits_first_user(metadata: &Metadata) -> bool {
     !metadata.has_had_users()
-        && (metadata.vhosts().next().is_none() || unfinished_setup(metadata).is_some())
+        && (!migrate::may_have_had_users(metadata) || unfinished_setup(metadata).is_some())
 }
 
 fn is_default_guest(first: &FirstUser) -> bool {

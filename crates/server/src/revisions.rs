@@ -12,10 +12,10 @@ use broker::{Broker, FILE_REVISIONS_PREFIX};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, MetadataChange, Refusal};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 pub(crate) use self::rule::{Contents, Revision};
 use self::rule::{History, NodeRevision, Occasion};
+use crate::migrate;
 
 /// Local files that change the state of the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,15 +85,13 @@ impl FileRevisions {
             // Files that appear may be those of a volume that was mounted late.
             _ => Occasion::Start,
         };
-        let before: Option<NodeRevision> = self.read(&set.node_parameter(node));
+        let before = self.node_revision(set, node);
         let own = self.history(set).record(before.as_ref(), &contents);
-        if before.as_ref() != Some(&own) {
-            self.write(set.node_parameter(node), &own).await?;
-        }
+        self.write(set.node_parameter(node), &own).await?;
         // Of two nodes that start at once, the later one to write sees both records.
         let mut nodes = BTreeMap::from([(node, own.clone())]);
         for other in self.broker.cluster_nodes() {
-            let record = self.read(&set.node_parameter(other.node));
+            let record = self.node_revision(set, other.node);
             nodes.extend(record.map(|record| (other.node, record)));
         }
         let mut history = self.history(set);
@@ -157,15 +155,24 @@ impl FileRevisions {
     }
 
     fn history(&self, set: FileSet) -> History {
-        self.read(&set.history_parameter()).unwrap_or_default()
+        let metadata = self.broker.metadata();
+        let text = text_of(&metadata, &set.history_parameter());
+        text.and_then(migrate::read_history).unwrap_or_default()
     }
 
-    fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        serde_json::from_str(text_of(&self.broker.metadata(), name)?).ok()
+    fn node_revision(&self, set: FileSet, node: u64) -> Option<NodeRevision> {
+        let history = self.history(set);
+        let metadata = self.broker.metadata();
+        let text = text_of(&metadata, &set.node_parameter(node))?;
+        migrate::read_node_revision(text, history.revisions())
     }
 
+    /// Stores a value, unless it is stored already.
     async fn write(&self, name: String, value: &impl Serialize) -> Result<(), Refusal> {
         let json = serde_json::to_string(value).expect("numbers and strings can be encoded");
+        if text_of(&self.broker.metadata(), &name) == Some(json.as_str()) {
+            return Ok(());
+        }
         let change = MetadataChange::SetGlobalParameter {
             name: name.into(),
             value: PolicyValue::text(json),

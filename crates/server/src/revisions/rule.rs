@@ -82,13 +82,10 @@ pub(super) struct History {
     /// The last one is in effect.
     revisions: Vec<Revision>,
     /// The parts of the revision in effect.
-    #[serde(default)]
     parts: Vec<Revision>,
     /// The parts that were in effect, or that nodes have left behind when they changed the revision.
-    #[serde(default)]
     retired: Vec<Revision>,
     /// The revisions that a node had before it put another into effect.
-    #[serde(default)]
     replaced: Vec<Revision>,
 }
 
@@ -98,11 +95,9 @@ pub(super) struct NodeRevision {
     revision: Revision,
     /// The generation that was in effect, if the node had its files just before these.
     changed_from: Option<u64>,
-    /// The parts that it has had. Release 0.4.0 records none.
-    #[serde(default)]
+    /// The parts that it has had.
     parts: Vec<Revision>,
     /// Whether the files that it had before were never applied, or another node had replaced them.
-    #[serde(default)]
     was_stale: bool,
 }
 
@@ -118,6 +113,10 @@ pub(super) enum Occasion {
 impl History {
     pub(super) fn current(&self) -> Option<&Revision> {
         self.revisions.last()
+    }
+
+    pub(super) fn revisions(&self) -> &[Revision] {
+        &self.revisions
     }
 
     pub(super) fn generation(&self) -> u64 {
@@ -159,10 +158,7 @@ impl History {
         before: Option<&NodeRevision>,
         contents: &Contents,
     ) -> NodeRevision {
-        let mut parts = match before {
-            Some(before) if before.parts.is_empty() => self.revisions.clone(),
-            _ => before.map(|own| own.parts.clone()).unwrap_or_default(),
-        };
+        let mut parts = before.map(|own| own.parts.clone()).unwrap_or_default();
         // A node can only go back to what it has had. Anything else has reached it late.
         let is_late =
             (contents.parts.iter()).any(|own| self.is_earlier(own) && !parts.contains(own));

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::Occasion::{Edit, Start};
 use super::*;
+use crate::migrate;
 
 #[derive(Clone, Debug, Default)]
 struct Cluster {
@@ -121,12 +122,14 @@ fn a_new_secret_or_another_file_does_not_make_earlier_files_new() {
 }
 
 #[test]
-fn a_revert_works_with_the_records_of_the_previous_release() {
+fn a_revert_works_with_the_records_of_release_0_4_0() {
     let history = r#"{"generation": 2, "revisions": ["a+0", "b+0"]}"#;
-    let node = || serde_json::from_str(r#"{"revision": "b+0", "changed_from": 1}"#).unwrap();
+    let history: History = migrate::read_history(history).unwrap();
+    let node = r#"{"revision": "b+0", "changed_from": 1}"#;
+    let node: NodeRevision = migrate::read_node_revision(node, history.revisions()).unwrap();
     let mut cluster = Cluster {
-        history: serde_json::from_str(history).unwrap(),
-        nodes: (1..=3).map(|number| (number, node())).collect(),
+        history,
+        nodes: (1..=3).map(|number| (number, node.clone())).collect(),
     };
     assert!(!cluster.clone().reads(1, 'a', Start));
     assert!(cluster.reads(1, 'a', Edit));
