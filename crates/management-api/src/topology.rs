@@ -231,7 +231,7 @@ pub struct QueueFigures {
     /// Message counters and rates; absent until there is activity.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_stats: Option<MessageStats>,
-    /// What became of its messages. Release 0.2.0 does not report it.
+    /// What became of its messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_balance: Option<MessageBalance>,
     /// When the queue was last used, ISO 8601; present only while it is idle.

@@ -107,7 +107,6 @@ const PUBLISH_HEAD_BYTES: usize = 28;
 
 const PERSISTENT: u8 = 1;
 const HAS_PRIORITY: u8 = 2;
-/// Releases before 0.3.0 ignore this flag and the next.
 const HAS_DELIVERY_TIME: u8 = 4;
 const IS_MOVED: u8 = 8;
 
@@ -119,7 +118,6 @@ const BLOB_HAS_BCC: u8 = 2;
 /// no longer route it.
 const BLOB_KEYS_REPLACED: u8 = 4;
 /// The routing key is stored as raw bytes. Without this flag it is escaped (see `routing_key`).
-/// Release 0.1.0 neither writes nor reads the flag.
 const BLOB_RAW_KEY: u8 = 8;
 
 /// The data that a queue needs about a message without parsing its blob.
