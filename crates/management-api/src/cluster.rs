@@ -262,6 +262,9 @@ pub struct Node {
     pub disk_free_details: Rate,
     /// Free disk space limit in bytes, below which publishers are blocked.
     pub disk_free_limit: u64,
+    /// Bytes that are reserved for acknowledgements. The disk alarm begins this far above the limit.
+    #[serde(default = "crate::disk::unreported_reserve_bytes")]
+    pub disk_reserve: u64,
     /// Whether the disk alarm is in effect.
     pub disk_free_alarm: bool,
     /// The usage of the limits on memory, persistent messages and temporary files.

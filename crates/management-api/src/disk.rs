@@ -16,9 +16,11 @@ pub struct Disk {
     pub checkpoint_bytes: u64,
     /// Free space on the file system.
     pub free_bytes: u64,
-    /// Publishers are blocked when free space falls below this limit plus 64 MiB reserved for
-    /// acknowledgements.
+    /// Publishers are blocked when free space falls below this limit plus `reserve_bytes`.
     pub free_limit_bytes: u64,
+    /// Space that is reserved for acknowledgements.
+    #[serde(default = "unreported_reserve_bytes")]
+    pub reserve_bytes: u64,
     /// Whether publishers are blocked.
     pub publishers_held: bool,
     /// Forecast based on the last few minutes; absent in the first seconds after a start.
@@ -26,6 +28,11 @@ pub struct Disk {
     pub forecast: Option<DiskForecast>,
     /// Queues that have data on disk, or have recently written some.
     pub queues: Vec<QueueDisk>,
+}
+
+/// Returns the disk reserve of a node of release 0.5.0, which does not report it.
+pub(crate) fn unreported_reserve_bytes() -> u64 {
+    64 << 20
 }
 
 /// The disk usage of one node, with only its largest queues.

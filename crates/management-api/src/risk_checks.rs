@@ -20,8 +20,6 @@ use crate::{DEFAULT_DEAD_LETTER_QUEUE, Diagnosis, Problem, Problems, Risk};
 pub const QUEUES_CHECKED_MAX: usize = 100;
 /// The number of current problems that are shown.
 pub const PROBLEMS_MAX: usize = 100;
-/// The disk alarm begins this far above the free disk space limit.
-pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 /// The widest recommended mode of the data directory.
 const DATA_DIR_MODE_MAX: u32 = 0o750;
 /// A resource is low when less than this fraction of it is left.

@@ -168,6 +168,7 @@ export interface BrokerNode {
   mem_alarm?: boolean;
   disk_free?: number;
   disk_free_limit?: number;
+  disk_reserve?: number;
   disk_free_alarm?: boolean;
   fd_used?: number;
   fd_total?: number;
@@ -424,6 +425,7 @@ export interface NodeDisk {
   checkpoint_bytes: number;
   free_bytes: number;
   free_limit_bytes: number;
+  reserve_bytes: number;
   publishers_held: boolean;
   forecast?: { growth_bytes_per_s: number; full_in_s?: number };
   queues: QueueDisk[];

@@ -42,6 +42,8 @@ pub struct DiskReport {
     pub free_bytes: u64,
     /// Publishers are blocked when the free space falls below this limit plus the reserve for acks.
     pub free_limit_bytes: u64,
+    /// The reserve for acks, which must be written before they free any space.
+    pub reserve_bytes: u64,
     /// Whether publishers are blocked for lack of disk space.
     pub is_low: bool,
     /// The projected growth, or `None` in the first seconds after startup.
@@ -140,6 +142,7 @@ impl Broker {
             checkpoint_bytes: usage.checkpoint_bytes,
             free_bytes: node.engine.disk_space.free_bytes(),
             free_limit_bytes: node.context().flow.alarms.disk_free_limit(),
+            reserve_bytes: node.context().storage.reserve_bytes(),
             is_low: node.context().flow.alarms.is_low_on_disk(),
             forecast: self.disk_forecast(),
             queues,

@@ -165,6 +165,8 @@ pub struct AlarmView {
     pub disk_free: u64,
     /// The free disk space limit.
     pub disk_free_limit: u64,
+    /// The space that is kept free above the limit, for acks.
+    pub disk_reserve: u64,
     /// The space that messages for several queues will take in addition once they leave the journal.
     pub disk_pending_copies: u64,
     /// Whether the file system has run out of inodes.
@@ -342,6 +344,7 @@ impl Broker {
             is_container_full: alarms.is_group_full(),
             disk_free: self.node().engine.disk_space.free_bytes(),
             disk_free_limit: alarms.disk_free_limit(),
+            disk_reserve: self.node().context().storage.reserve_bytes(),
             disk_pending_copies: self.node().context().flow.memory.pending_copies.bytes(),
             disk_lacks_inodes: self.node().engine.disk_space.lacks_inodes(),
         }

@@ -2,7 +2,6 @@
 //! deleted.
 
 use clap::Args;
-use management_api::risk_checks::DISK_RESERVE_BYTES;
 use management_api::{DiskPin, NodeDisk, QueueDisk, api_path};
 use serde_json::{Value, json};
 
@@ -237,7 +236,7 @@ fn held_by(pin: &DiskPin) -> String {
 
 /// Returns the free space below which publishers are blocked.
 fn threshold_bytes(disk: &management_api::Disk) -> u64 {
-    disk.free_limit_bytes.saturating_add(DISK_RESERVE_BYTES)
+    disk.free_limit_bytes.saturating_add(disk.reserve_bytes)
 }
 
 fn file_bytes(disk: &management_api::Disk) -> u64 {
@@ -274,6 +273,16 @@ mod tests {
     use serde_json::from_value;
 
     use super::*;
+
+    #[test]
+    fn the_threshold_has_the_reserve_that_the_node_reports() {
+        let disk = json!({
+            "journal_bytes": 0, "segment_bytes": 0, "paged_bytes": 0, "checkpoint_bytes": 0,
+            "free_bytes": 900, "free_limit_bytes": 500, "reserve_bytes": 20,
+            "publishers_held": false, "queues": [],
+        });
+        assert_eq!(threshold_bytes(&from_value(disk).unwrap()), 520);
+    }
 
     #[test]
     fn disk_report_lists_pinned_segments() {

@@ -14,6 +14,7 @@ pub(crate) fn disk(report: &DiskReport) -> management_api::Disk {
         checkpoint_bytes: report.checkpoint_bytes,
         free_bytes: report.free_bytes,
         free_limit_bytes: report.free_limit_bytes,
+        reserve_bytes: report.reserve_bytes,
         publishers_held: report.is_low,
         forecast: report.forecast.map(forecast),
         queues: report.queues.iter().map(queue_disk).collect(),

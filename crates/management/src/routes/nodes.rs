@@ -271,6 +271,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
         disk_free: process.disk_free_bytes,
         disk_free_details: rate(1),
         disk_free_limit: alarms.disk_free_limit,
+        disk_reserve: alarms.disk_reserve,
         disk_free_alarm: alarms.disk,
         usage,
         fd_used: process.open_files,

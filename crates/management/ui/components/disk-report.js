@@ -53,7 +53,7 @@ export function nodeDiskReport(node) {
   ];
   return report(() => get(path`nodes/${node}/disk?limit=100`), (/** @type {NodeDisk} */ disk) => [
     tiles([
-      ['Free', bytes(disk.free_bytes), [`alarm below ${bytes(diskThreshold(disk.free_limit_bytes))} `,
+      ['Free', bytes(disk.free_bytes), [`alarm below ${bytes(diskThreshold(disk.free_limit_bytes, disk.reserve_bytes))} `,
         disk.publishers_held && badge('publishers blocked', 'bad')]],
       ['Broker files', bytes(disk.journal_bytes + disk.segment_bytes + disk.paged_bytes + disk.checkpoint_bytes)],
       ['Growth', growth(disk.forecast?.growth_bytes_per_s),

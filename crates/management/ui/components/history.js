@@ -195,7 +195,7 @@ export const nodeCharts = (source) => chartGroup(
     // A limit that is far away would flatten the line.
     (node) => ({ marks: marksOf(node.mem_used > node.mem_limit / 10 ? { 'Alarm above': node.mem_limit } : {}) })),
   historyChart(source, 'Free disk space', BYTES, samplesOf, [['Free', 'disk_free']],
-    (node) => ({ marks: marksOf({ 'Alarm below': diskThreshold(node.disk_free_limit) }) })),
+    (node) => ({ marks: marksOf({ 'Alarm below': diskThreshold(node.disk_free_limit, node.disk_reserve) }) })),
   historyChart(source, 'Disk syncs', rateOf('syncs'), ratesOf, [['Syncs', 'io_sync_count']]),
   historyChart(source, 'File descriptors', amountOf('descriptors'), samplesOf, [['Open', 'fd_used']]),
   historyChart(source, 'Connection and channel churn', rateOf('events'), ratesOf, [

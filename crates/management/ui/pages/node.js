@@ -18,7 +18,7 @@ import { number, table } from '../table.js';
 const figures = (node) => tiles([
   ['Uptime', duration(node.uptime)],
   ['Memory', bytes(node.mem_used), `alarm above ${bytes(node.mem_limit)}`],
-  ['Disk free', bytes(node.disk_free), `alarm below ${bytes(diskThreshold(node.disk_free_limit))}`],
+  ['Disk free', bytes(node.disk_free), `alarm below ${bytes(diskThreshold(node.disk_free_limit, node.disk_reserve))}`],
   ['File descriptors', count(node.fd_used), `of ${count(node.fd_total)}`],
 ]);
 

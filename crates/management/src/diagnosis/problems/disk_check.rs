@@ -1,8 +1,7 @@
 //! Reports a disk that is full or soon will be. Other programs can fill it too, so the advice
 //! depends on the share that messages take.
 
-use broker::admin::{Forecast, RESERVE_FOR_ACKS_BYTES};
-use management_api::risk_checks::DISK_RESERVE_BYTES;
+use broker::admin::Forecast;
 use management_api::text::{bytes, duration_ms};
 
 use super::{Check, node_checks};
@@ -12,9 +11,8 @@ use crate::findings::{DiskFigures, NodeCondition};
 const SOON_S: u64 = 3_600;
 /// A forecast from a shorter period would extrapolate a single burst.
 const WATCHED_MIN_S: u64 = 240;
-
-// Clients compute the alarm's threshold from the limit.
-const _: () = assert!(DISK_RESERVE_BYTES == RESERVE_FOR_ACKS_BYTES);
+/// Emptying the queues is not advised if it frees less than this.
+const MESSAGE_BYTES_MIN: u64 = 64 << 20;
 
 pub(super) fn run(check: &mut Check<'_>) {
     let api = check.api;
@@ -22,7 +20,7 @@ pub(super) fn run(check: &mut Check<'_>) {
     let alarms = broker.alarms();
     let needed_bytes = alarms
         .disk_free_limit
-        .saturating_add(RESERVE_FOR_ACKS_BYTES + alarms.disk_pending_copies);
+        .saturating_add(alarms.disk_reserve + alarms.disk_pending_copies);
     let is_near = (needed_bytes..needed_bytes.saturating_mul(2)).contains(&alarms.disk_free);
     let full_in_s = broker.disk_forecast().and_then(full_soon_in_s);
     if !alarms.disk && !is_near && full_in_s.is_none() {
@@ -80,7 +78,7 @@ pub(super) fn next_step(disk: &DiskFigures) -> &'static str {
     let missing_bytes = disk.needed_bytes.saturating_sub(disk.free_bytes);
     if disk.lacks_inodes {
         "delete unused files on the data directory's file system (`df -i` counts them), or enlarge it"
-    } else if disk.message_bytes < missing_bytes.max(RESERVE_FOR_ACKS_BYTES) {
+    } else if disk.message_bytes < missing_bytes.max(MESSAGE_BYTES_MIN) {
         "free space outside the data directory, enlarge the disk, or check disk.free_limit; \
          emptying the queues would free too little"
     } else {
