@@ -80,7 +80,7 @@ pub use crate::replication::gossip::shared_settings::{SettingDifference, Setting
 pub use crate::replication::gossip::slowness::{SlowPart, Slowness};
 pub use crate::replication::membership::replicas::ReplicaStatus;
 pub use crate::replication::peer_query::QueryHandler;
-pub use crate::resources::disk_space::{Forecast, RESERVE_FOR_ACKS_BYTES};
+pub use crate::resources::disk_space::Forecast;
 pub use crate::resources::in_flight::{Charge, InFlightAccount, InFlightBudget};
 pub use crate::stats::audit::{AuditDrops, AuditSink};
 pub use crate::stats::audit_scope::AuditScope;

@@ -48,7 +48,6 @@ use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
 use crate::replication::connection_limits::PendingConnection;
-use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 use crate::session::default_dead_letters::DefaultQueueCreator;
 use crate::session::external::{ExternalPermissions, ExternalUser};
 use crate::session::node::{Node, WeakNode};
@@ -300,7 +299,7 @@ impl Broker {
         // A node with a full disk must start, so that consumers can free space. Later changes are
         // logged behind this one whether or not the start waits for it.
         let free_bytes = node.context().storage.free_bytes().unwrap_or(u64::MAX);
-        if free_bytes >= RESERVE_FOR_ACKS_BYTES {
+        if free_bytes >= node.context().storage.reserve_bytes() {
             // This fails only if the node has failed, which is reported elsewhere.
             let _ = applied.await;
         }

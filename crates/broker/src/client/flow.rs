@@ -98,7 +98,7 @@ pub struct FlowOptions {
     // ActiveMQ: cursorMemoryHighWaterMark
     pub page_out_percent: u64,
     /// The free space on the data directory's file system below which publishers are blocked.
-    /// `admin::RESERVE_FOR_ACKS_BYTES` is added to it.
+    /// The reserve of the storage is added to it.
     // rabbitmq: disk_free_limit
     pub disk_free_limit_bytes: u64,
     /// The size of the node's persistent messages at which publishers are blocked. `None` means

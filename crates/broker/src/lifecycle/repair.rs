@@ -23,7 +23,6 @@ use crate::queue::segments::repair::{BATCH_BYTES, RepairItem};
 use crate::queue::segments::repair_schedule::SegmentKey;
 use crate::replication::local_node::LocalNode;
 use crate::replication::repair::{fetch_block, fetch_copies};
-use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 use crate::session::node::Node;
 use crate::stats::incidents::IncidentKind;
 use crate::stream::repair::{GAPS, RepairedBlock};
@@ -168,7 +167,8 @@ impl Pass<'_> {
     }
 
     fn has_space(&self, bytes: u64) -> bool {
-        self.context.storage.free_bytes().unwrap_or(0) > bytes + RESERVE_FOR_ACKS_BYTES
+        let storage = &self.context.storage;
+        storage.free_bytes().unwrap_or(0) > bytes + storage.reserve_bytes()
     }
 
     fn move_messages(&mut self) -> Result<(), StorageError> {

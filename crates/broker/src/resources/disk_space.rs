@@ -15,9 +15,6 @@ use storage::{DiskUsage, FREE_INODES_MIN, Storage, StorageError};
 use super::alarm::Alarms;
 use super::pending_copies::PendingCopies;
 
-/// Space that is kept free above the limit. Acks must be written before they free any space.
-pub const RESERVE_FOR_ACKS_BYTES: u64 = storage::RESERVE_BYTES_DEFAULT;
-
 /// The alarm is near when less than the volume divided by this can be used before it.
 const NEAR_ALARM_DIVISOR: u64 = 50;
 

@@ -17,7 +17,6 @@ use crate::queue::amend::Amendment;
 use crate::replication::replica_call::{ReplicaCall, ReplicaResponse};
 use crate::replication::snapshot::install::add_to_amendment;
 use crate::replication::snapshot::send::MESSAGES_PER_LOCK;
-use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 use crate::stats::incidents::IncidentKind;
 
 /// The bytes of fetched messages at which they are added to the queue, which rebuilds its index.
@@ -192,11 +191,7 @@ fn fetch(
             _ => return None,
         }
     }
-    let free_bytes = comparisons
-        .local
-        .context()
-        .storage
-        .free_bytes()
-        .unwrap_or(0);
-    (free_bytes > bytes + RESERVE_FOR_ACKS_BYTES).then_some(amendment)
+    let storage = &comparisons.local.context().storage;
+    let free_bytes = storage.free_bytes().unwrap_or(0);
+    (free_bytes > bytes + storage.reserve_bytes()).then_some(amendment)
 }

@@ -15,7 +15,6 @@ use crate::base::data_dir::DataDir;
 use crate::format::batch::Blob;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::resources::disk_space::RESERVE_FOR_ACKS_BYTES;
 
 /// A file ends with the read that reaches this size.
 const FILE_BYTES: usize = 16 << 20;
@@ -85,7 +84,8 @@ pub(crate) fn new_file_name(dir: &DataDir, queue: QueueId) -> String {
 }
 
 fn write_file(context: &QueueContext, queue: &Queue, lines: &[u8]) -> io::Result<()> {
-    if context.storage.free_bytes().unwrap_or(0) <= lines.len() as u64 + RESERVE_FOR_ACKS_BYTES {
+    let storage = &context.storage;
+    if storage.free_bytes().unwrap_or(0) <= lines.len() as u64 + storage.reserve_bytes() {
         return Err(io::ErrorKind::StorageFull.into());
     }
     let dir = &context.data_dir;
