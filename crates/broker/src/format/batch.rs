@@ -38,8 +38,8 @@
 //! command 9 and the delivery state *maybe delivered*. Version 5 adds the trailer. Version 6 adds the
 //! stamp, command 10 and the notes in command 9. Version 7 is version 6 without a stamp and a trailer.
 //! Version 8 adds command 11, which replaces command 4, and version 9 is version 8 with a stamp and a trailer.
-//! A batch has the lowest version that covers its contents. Any version can have rules. Releases up to 0.5.0
-//! neither write nor read those, and their messages get the rules that their queue has when they are read.
+//! A batch has the lowest version that covers its contents. Versions 129 to 137 are versions 1 to 9 with rules.
+//! Releases up to 0.5.0 refuse those. The messages of a batch without rules get the present ones of their queue.
 //!
 //! The leader that appends a batch *stamps* it. Readers move the times of its messages onto that
 //! leader's clock, and ignore a requested removal or an intent of another term.
