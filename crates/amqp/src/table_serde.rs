@@ -4,9 +4,8 @@
 //! outer [`PLAIN_LEVELS`] levels are serialized as they are. At the last of them, each table, array
 //! and byte array is *packed*: replaced by a byte array that holds its wire encoding.
 //!
-//! Release 0.1.0 does not pack, but it reads and rewrites a packed value as an ordinary byte array.
-//! A cluster of both releases therefore applies the same changes. The tables that 0.1.0 wrote are
-//! never mistaken for packed ones: it accepted 32 levels over AMQP, and JSON has no byte arrays.
+//! The tables that release 0.1.0 stored are never mistaken for packed ones: it accepted 32 levels over
+//! AMQP, and JSON has no byte arrays.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
