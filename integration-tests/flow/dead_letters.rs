@@ -186,7 +186,7 @@ fn a_deletion_moves_the_pending_dead_letters_even_to_a_full_default_queue() {
 
 /// Gives `source` 50 pending dead letters, and makes the write of every file of dead letters fail.
 fn hold_without_files(broker: &BrokerProcess, source: QueueSpec) -> Channel {
-    std::fs::create_dir(broker.data_dir().join("dead-letters.tmp")).unwrap();
+    std::fs::create_dir(broker.data_dir().join("dead-letters.tmp")).expect("The broker answers.");
     let channel = broker.channel();
     channel.declare(&source.argument("x-max-length", 1));
     channel.put_all("source", texts(51));
@@ -351,9 +351,10 @@ fn a_flood_of_failures_blocks_only_its_own_publishers_and_why_names_the_way_out(
     let flooder = broker.channel();
     flooder.confirm_select();
     flooder.put("work", "held");
-    flooder.connection().wait_for(0, &["connection.blocked"]);
+    flooder.sync();
     control.declare(&QueueSpec::quorum("healthy"));
     control.put_all("healthy", texts(10));
+    assert_eq!(control.ready("work"), 0);
 
     assert_eq!(control.purge(DEFAULT_QUEUE), 3);
     assert_eq!(control.get_soon("work").text(), "held");
@@ -380,8 +381,24 @@ fn a_dead_letter_that_waits_for_the_default_queue_tries_its_own_target_again() {
 }
 
 #[test]
-fn a_result_without_a_place_outlasts_its_timeout_and_every_ack_waits_for_it() {
+fn a_publish_without_a_place_outlasts_its_timeout() {
     let broker = BrokerProcess::start_with(&[SMALL, "flow.hold_timeout=100ms"]);
+    let control = fill_default_queue(&broker);
+    declare(&control, "results", 1, 0);
+    control.put_all("results", ["a", "b"]);
+    let publisher = broker.channel();
+    publisher.put("results", "result");
+    publisher.sync();
+    // The nack shows that the timeout has passed.
+    let later = Publication::to_queue("results", "later");
+    assert!(!broker.channel().publish_confirmed(&later));
+    control.purge("results");
+    assert_eq!(control.get_soon("results").text(), "result");
+}
+
+#[test]
+fn an_ack_waits_for_a_result_that_has_no_place() {
+    let broker = BrokerProcess::start_with(&[SMALL]);
     let (http, control) = (broker.http(), fill_default_queue(&broker));
     control.declare(&QueueSpec::quorum("jobs"));
     control.put_all("jobs", ["job"]);
@@ -391,9 +408,6 @@ fn a_result_without_a_place_outlasts_its_timeout_and_every_ack_waits_for_it() {
     worker.put("results", "result");
     worker.ack(&worker.get_soon("jobs"));
     worker.sync();
-    // The nack shows that the timeout has passed.
-    let later = Publication::to_queue("results", "later");
-    assert!(!broker.channel().publish_confirmed(&later));
     assert_eq!(balance(&http, "jobs").present, 1);
     control.purge("results");
     assert_eq!(control.get_soon("results").text(), "result");

@@ -253,8 +253,10 @@ mod tests {
     #[test]
     fn each_script_expects_something_after_its_first_fault() {
         for script in all() {
-            let instructions = script.instructions.iter();
-            let mut later = instructions.skip_while(|line| !matches!(line, Instruction::Begin(_)));
+            // A script about a timeout has no fault.
+            let is_fault = |line: &Instruction| matches!(line, Instruction::Begin(_));
+            let first_fault = script.instructions.iter().position(is_fault);
+            let mut later = script.instructions.iter().skip(first_fault.unwrap_or(0));
             assert!(
                 later.any(|line| matches!(line, Instruction::Expect(_))),
                 "{} would pass if its fault had no effect",
