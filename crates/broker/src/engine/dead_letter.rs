@@ -101,15 +101,20 @@ pub(super) fn publish_pending(engine: &Engine, queue: &Arc<Queue>) {
 fn publish_all(engine: &Engine, queue: &Arc<Queue>) {
     let next = |is_at_it| {
         queue.with_state(|state| {
-            let letters = state.dead_letters.as_deref_mut();
-            letters.and_then(|letters| letters.take_batch(is_at_it))
+            let letters = state.dead_letters.as_deref_mut()?;
+            Some((letters.take_batch(is_at_it)?, letters.is_moving()))
         })?
     };
     let mut jobs = next(false);
-    while let Some(batch) = jobs {
+    while let Some((batch, is_moving)) = jobs {
         for job in &batch {
             let needs_lease = job.way.is_kept() && queue.driver.is_replicated();
-            if !needs_lease || !queue.wait_for_lease(&engine.context, job.entry, engine.has_lease())
+            if is_moving && job.way.is_kept() {
+                // A deletion is sending it to the default dead-letter queue, and this would be a second copy.
+                let retry_at = clock::now() + default_queue::RETRY_DELAY;
+                queue.wait_for_default_queue(&engine.context, job.entry, retry_at);
+            } else if !needs_lease
+                || !queue.wait_for_lease(&engine.context, job.entry, engine.has_lease())
             {
                 publish(engine, queue, job);
             }

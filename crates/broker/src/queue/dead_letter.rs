@@ -367,6 +367,12 @@ impl OutgoingDeadLetters {
         self.jobs.push(job);
     }
 
+    /// Returns whether a deletion is moving the pending dead letters.
+    pub(crate) fn is_moving(&self) -> bool {
+        let lock = self.move_lock.as_ref();
+        lock.is_some_and(|lock| lock.try_lock().is_err())
+    }
+
     /// Takes the next dead letters to publish. Returns `None` if there are none, or if another
     /// thread is publishing. `is_at_it` is true if the caller is already the publishing thread.
     pub(crate) fn take_batch(&mut self, is_at_it: bool) -> Option<Vec<DeadLetterJob>> {

@@ -50,8 +50,7 @@ impl Engine {
             return true;
         }
         // A repeated request must not send second copies.
-        let turn = queue.dead_letter_move_lock();
-        let _turn = turn.lock().await;
+        let turn = queue.dead_letter_move_lock().lock_owned().await;
         let rules = DeadLetterRules::of(&self.settings_of(&queue));
         let mut pending = queue.pending_dead_letters().into_iter();
         while !pending.as_slice().is_empty() {
@@ -60,6 +59,7 @@ impl Engine {
                 return false;
             }
         }
+        drop(turn);
         // Those of a flood may have waited for the creation of the default queue.
         self.resend_dead_letters(&queue, DeadLetterWait::DefaultQueue);
         true
