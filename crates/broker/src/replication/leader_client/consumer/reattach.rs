@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::metadata::{GroupId, QueueId};
+use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause};
 use cluster::NodeId;
 use storage::LogStreamId;
@@ -96,12 +96,12 @@ impl LeaderClient {
             if std::mem::replace(&mut attachment.is_attaching, true) {
                 continue;
             }
-            let group = attachment.queue.driver.group();
+            let driver = attachment.queue.driver;
             drop(attachment);
-            if self.reattach_backlog.push(group, consumer)
+            if self.reattach_backlog.push(driver, consumer)
                 && let Some(this) = self.weak_self.upgrade()
             {
-                tokio::spawn(this.reattach_group(group));
+                tokio::spawn(this.reattach_line(driver));
             }
         }
         self.cancel_orphaned_consumers();
@@ -127,11 +127,11 @@ impl LeaderClient {
         }
     }
 
-    /// Reattaches the waiting consumers of a group, with at most two batches in progress.
-    async fn reattach_group(self: Arc<Self>, group: Option<GroupId>) {
+    /// Reattaches the waiting consumers of a driver, with at most two batches in progress.
+    async fn reattach_line(self: Arc<Self>, driver: QueueDriver) {
         let mut running: JoinSet<bool> = JoinSet::new();
         let mut consumers = 0_u64;
-        while let Some(batch) = self.reattach_backlog.next_batch(group) {
+        while let Some(batch) = self.reattach_backlog.next_batch(driver) {
             for reattach in self.begin_reattaches(&batch) {
                 let this = self.clone();
                 running.spawn(async move { this.reattach(reattach).await });
@@ -147,7 +147,7 @@ impl LeaderClient {
         }
         if consumers > 0 {
             tracing::info!(
-                group = group.map(|group| group.0),
+                group = driver.group().map(|group| group.0),
                 consumers,
                 "reattached consumers to the leader of their queues"
             );
