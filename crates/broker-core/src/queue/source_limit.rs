@@ -18,6 +18,10 @@ use crate::dead_letter::{DeathReason, DefaultQueueSpace, Source, SourceIndex};
 /// Messages are dropped only while the drift is at most the limit divided by this.
 const DRIFT_DIVISOR: u64 = 64;
 
+/// A recount passes over the whole queue. A queue far beyond the limit, which is 0 near the disk alarm,
+/// therefore allows a drift of its size divided by this.
+const QUEUE_DRIFT_DIVISOR: u64 = 256;
+
 /// The index may cover twice the queue's messages, and this many more.
 const REMOVED_KEPT_MIN: u64 = 1_024;
 
@@ -117,7 +121,9 @@ impl<C: ContentHandle> SourceLimit<C> {
         // The drift may consist of requeued messages that give way, and that are not counted.
         let may_exceed = self.exceeds(space)
             || self.giving_way_bytes + self.drift_bytes > space.giving_way_bytes_max;
-        if may_exceed && self.drift_bytes > space.giving_way_bytes_max / DRIFT_DIVISOR {
+        let drift_bytes_max = (space.giving_way_bytes_max / DRIFT_DIVISOR)
+            .max(self.expected_bytes / QUEUE_DRIFT_DIVISOR);
+        if may_exceed && self.drift_bytes > drift_bytes_max {
             self.recount(queue, &SourceIndex::default());
         }
         for _ in 0..WORK_PER_CALL_MAX {
@@ -363,5 +369,24 @@ mod tests {
             &Vec::from_iter(3..4 * REMOVED_KEPT_MIN),
         );
         assert!((both.1.waiting.len() as u64) < 2 * REMOVED_KEPT_MIN);
+    }
+
+    #[test]
+    fn without_any_space_a_consumer_causes_few_recounts() {
+        let mut both = empty_queue();
+        for id in 1..=10_000 {
+            let entry = Entry::new(EntryId(id), Source::KEPT.0, 10);
+            both.0.enqueue(NOW, entry, &mut Vec::new());
+        }
+        let (queue, limit) = &mut both;
+        let (mut recounts, mut out) = (0, Vec::new());
+        for _ in 0..1_000 {
+            let fetched = queue.get(NOW, CHANNEL, false, &mut out).ok().flatten();
+            assert!(fetched.is_some());
+            limit.add_arrivals(u64::MAX);
+            limit.enforce(queue, space(0), &mut out);
+            recounts += u32::from(limit.drift_bytes == 0);
+        }
+        assert!((2..50).contains(&recounts), "{recounts}");
     }
 }
