@@ -33,13 +33,15 @@ pub struct DeadLetterBacklog {
 }
 
 impl DeadLetterBacklog {
-    /// Returns why a queue with these pending dead letters blocks its publishers. `full_at_bytes` is the size limit of
-    /// the default dead-letter queue, if that is full.
+    /// Returns why a queue with these pending dead letters blocks its publishers. `exhausted` are those
+    /// among them that have exceeded the delivery limit. Both are a number and a size. `full_at_bytes` is
+    /// the size limit of the default dead-letter queue, if that is full.
     pub fn update(
         &mut self,
         now: Timestamp,
         settings: &QueueSettings,
-        (messages, bytes): (u64, u64),
+        pending: (u64, u64),
+        exhausted: (u64, u64),
         full_at_bytes: Option<u64>,
     ) -> Option<DeadLetterBlock> {
         let strongest = DeadLetterCause::Died(DeathReason::DeliveryLimit);
@@ -49,6 +51,11 @@ impl DeadLetterBacklog {
                 full_at_bytes.map(|bytes| (DeadLetterBlock::DefaultQueue, bytes.min(BYTES_MAX)))
             }
             _ => None,
+        };
+        let (messages, bytes) = match bound {
+            // Those that give way block nobody.
+            Some((DeadLetterBlock::DefaultQueue, _)) => exhausted,
+            _ => pending,
         };
         let exceeded = bound.filter(|(_, bytes_max)| messages > MESSAGES_MAX || bytes > *bytes_max);
         let Some((block, _)) = exceeded else {
@@ -79,7 +86,13 @@ mod tests {
         let (mut backlog, mut block) = (DeadLetterBacklog::default(), None);
         for (second, messages) in (0..).zip(pending) {
             let amount = (*messages, messages * 10);
-            block = backlog.update(Timestamp(second * 1_000), settings, amount, full_at_bytes);
+            block = backlog.update(
+                Timestamp(second * 1_000),
+                settings,
+                amount,
+                amount,
+                full_at_bytes,
+            );
         }
         block
     }
@@ -115,5 +128,18 @@ mod tests {
         assert_eq!(block_after(&quorum, &[10, 10], Some(100)), None);
         assert_eq!(block_after(&quorum, &[50_000, 50_000], None), None);
         assert_eq!(block_after(&classic, &[50_000, 50_000], Some(100)), None);
+    }
+
+    #[test]
+    fn dead_letters_that_give_way_do_not_count_towards_the_bound() {
+        let settings = with_exchange(QueueKind::Quorum);
+        let mut backlog = DeadLetterBacklog::default();
+        for second in 0..3 {
+            let (now, pending) = (Timestamp(second * 1_000), (50_000, 500_000));
+            assert_eq!(
+                backlog.update(now, &settings, pending, (1, 10), Some(100)),
+                None
+            );
+        }
     }
 }

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use super::DEAD_LETTER_RETRY_MS;
+use super::counts::Amount;
 use super::delayed::DelayQueue;
 use super::table::TablePosition;
 use crate::time::{Millis, Timestamp};
@@ -17,6 +18,8 @@ pub(super) struct PendingDeadLetters {
     retrying: DelayQueue,
     /// Those that leave the queue as soon as the driver has read them.
     pub(super) unread: VecDeque<TablePosition>,
+    /// Those that have exceeded the delivery limit.
+    pub(super) exhausted: Amount,
     /// Whether the rules under which they were kept have been replaced.
     pub(super) has_outlived_rules: bool,
 }

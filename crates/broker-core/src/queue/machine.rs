@@ -157,6 +157,14 @@ impl<C: ContentHandle> QueueMachine<C> {
             .way(DeadLetterCause::Pending(reason))
     }
 
+    /// Returns the number and the size of the pending dead letters that have exceeded the delivery limit.
+    pub fn exhausted_dead_letters(&self) -> (u64, u64) {
+        let dead = self.dead_letters.as_ref();
+        dead.map_or((0, 0), |dead| {
+            (dead.exhausted.messages, dead.exhausted.bytes)
+        })
+    }
+
     /// Returns when a message that arrives at `now` with this `expiration` expires. The time is
     /// fixed on arrival: later changes to the queue's TTL do not affect it.
     // rabbitmq: queues, ttl and expiry
@@ -297,9 +305,12 @@ impl<C: ContentHandle> QueueMachine<C> {
                     delayed.remove(place);
                 }
             }
-            State::Dead(_) => {
+            State::Dead(reason) => {
                 if let Some(dead) = &mut self.dead_letters {
                     dead.remove(place);
+                    if reason == DeathReason::DeliveryLimit {
+                        dead.exhausted.sub(bytes);
+                    }
                 }
             }
             State::Unacked(hold) => {
@@ -394,7 +405,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         message.state = State::Dead(reason);
         self.amounts.dead.add(message.bytes);
-        self.dead_letters.get_or_insert_default().push(place);
+        let dead = self.dead_letters.get_or_insert_default();
+        if reason == DeathReason::DeliveryLimit {
+            dead.exhausted.add(message.bytes);
+        }
+        dead.push(place);
     }
 
     /// Unlinks a message that a rule is about to remove from the table.

@@ -128,10 +128,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         if let Some(message) = self.table.get_mut(place) {
             message.state = State::Dead(reason);
             self.amounts.dead.add(message.bytes);
-            self.dead_letters
-                .get_or_insert_default()
-                .unread
-                .push_back(place);
+            let dead = self.dead_letters.get_or_insert_default();
+            if reason == DeathReason::DeliveryLimit {
+                dead.exhausted.add(message.bytes);
+            }
+            dead.unread.push_back(place);
         }
     }
 }

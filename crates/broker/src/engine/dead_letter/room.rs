@@ -85,7 +85,14 @@ impl Engine {
             let full = room.measured(&queue.vhost).filter(MeasuredQueue::is_full);
             let full_at_bytes = full.map(|full| full.space.bytes_max);
             let pending = (counts.dead_lettering, counts.dead_lettering_bytes);
-            let block = backlog.update(now, &self.settings_of(&queue), pending, full_at_bytes);
+            let exhausted = queue.with_state_unloaded(|state| {
+                let has_copy = state.machine.counts().messages() > 0;
+                has_copy.then(|| state.machine.exhausted_dead_letters())
+            });
+            // The leader's statistics do not tell the reasons apart.
+            let exhausted = exhausted.flatten().unwrap_or(pending);
+            let settings = self.settings_of(&queue);
+            let block = backlog.update(now, &settings, pending, exhausted, full_at_bytes);
             // The publishers of a delayed exchange have not asked for at-least-once.
             let block = block.filter(|_| !queue.is_delay_store());
             self.block_publishers(&queue, block);
