@@ -123,6 +123,30 @@ fn dead_letters_are_sent_as_soon_as_the_node_of_their_target_is_back() {
     assert_eq!(consumer.expect_texts(1), ["m"]);
 }
 
+#[test]
+fn a_dead_letter_whose_target_is_unreachable_does_not_give_way() {
+    let mut cluster = TestCluster::of_nodes(NODES, &[SHORT_NODE_TIMEOUT]);
+    cluster.channel(1).declare(&QueueSpec::durable("target"));
+    cluster
+        .channel(1)
+        .declare(&QueueSpec::transient("transient"));
+    let channel = cluster.channel(2);
+    let source = QueueSpec::durable("source")
+        .argument("x-dead-letter-exchange", "")
+        .argument("x-dead-letter-routing-key", "target");
+    channel.declare(&source);
+    channel.put_all("source", ["m"]);
+    cluster.kill(1);
+    cluster.expect_deleted("transient", 2);
+    channel.discard(&channel.get_soon("source"));
+    let path = "/api/queues/%2F/sluicemq.dead-letters";
+    expect_soon("its status", &200, || cluster.http(2).status(path));
+    channel.expect_ready("sluicemq.dead-letters", 1);
+    let kept = cluster.http(2).get(&format!("{path}/peek")).to_string();
+    assert!(kept.contains("x-last-death-queue"), "{kept}");
+    assert!(!kept.contains("x-death-gives-way"), "{kept}");
+}
+
 /// Runs `sluicectl` against node 1. Returns its exit code and all that it has printed.
 pub(crate) fn sluicectl(cluster: &TestCluster, arguments: &str) -> (Option<i32>, String) {
     let address = cluster.node(1).management().expect("It is served.");

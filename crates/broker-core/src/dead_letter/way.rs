@@ -16,6 +16,7 @@ pub enum DeadLetterWay {
     /// [`DeadLetterCause::UntakenFlood`].
     PublishOnce,
     /// If no target takes it, it goes to the default dead-letter queue, where it gives way to others.
+    /// If a target could not be reached, it is treated like `Keep`.
     KeepWhileRoom,
     /// If no target takes it, it goes to the default dead-letter queue, and waits while that is full.
     Keep,
@@ -27,6 +28,16 @@ impl DeadLetterWay {
     /// Returns whether the message stays in its source until another queue has stored it.
     pub fn is_kept(self) -> bool {
         self >= Self::KeepWhileRoom
+    }
+
+    /// Returns whether the message gives way in the default dead-letter queue. One whose target could
+    /// not be reached does so only if that queue is full and it has left its source, where it would wait.
+    pub fn gives_way(self, is_unreached: bool, is_queue_full: bool) -> bool {
+        match self {
+            Self::Drop | Self::PublishOnce => !is_unreached || is_queue_full,
+            Self::KeepWhileRoom => !is_unreached,
+            Self::Keep | Self::KeepUntilConfirmed => false,
+        }
     }
 }
 
@@ -195,6 +206,17 @@ mod tests {
                     assert!(way(weak | more) >= way(weak), "{cause:?}, {weak}, {more}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_dead_letter_whose_target_is_unreachable_gives_way_only_if_it_cannot_wait() {
+        for is_full in [false, true] {
+            assert!(KeepWhileRoom.gives_way(false, is_full));
+            assert!(!KeepWhileRoom.gives_way(true, is_full));
+            assert!(PublishOnce.gives_way(false, is_full));
+            assert_eq!(PublishOnce.gives_way(true, is_full), is_full);
+            assert!(!Keep.gives_way(false, is_full));
         }
     }
 }

@@ -58,6 +58,8 @@ pub(crate) fn report_lost(engine: &Engine, completions: &[Completion]) {
 pub(crate) fn record_loss(completion: &Completion) {
     if let Completion::Peer(receipt, position) = completion {
         receipt.record_loss(*position);
+    } else if let Completion::DeadLetter { receipt, .. } = completion {
+        receipt.is_unreached.store(true, Ordering::Release);
     } else if let Some(channel) = completion.plain_publisher() {
         let publishes = &channel.plain_publishes;
         publishes.record_loss(|| unconfirmed_by_queue(channel.number));

@@ -238,6 +238,8 @@ pub(crate) struct DeadLetterReceipt {
     accepted: Mutex<Vec<QueueId>>,
     pending: AtomicU32,
     rejected: AtomicBool,
+    /// Whether a target could not be reached, or did not confirm its commit.
+    pub(crate) is_unreached: AtomicBool,
 }
 
 impl DeadLetterReceipt {
@@ -258,6 +260,7 @@ impl DeadLetterReceipt {
             accepted: Mutex::default(),
             pending: AtomicU32::new(outcome_count),
             rejected: AtomicBool::new(false),
+            is_unreached: AtomicBool::new(false),
         }
     }
 

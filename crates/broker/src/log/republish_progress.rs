@@ -46,6 +46,8 @@ pub(crate) struct RepublishProgress {
     pub(crate) replied: bool,
     /// Whether the only attempt of an at-most-once dead letter has failed.
     pub(crate) is_refused: bool,
+    /// Whether that was because a target could not be reached, and not by a rule of the target.
+    pub(crate) is_unreached: bool,
     /// The targets that have accepted the message, sorted. Bounded by the number of existing
     /// queues.
     accepted: Arc<[QueueId]>,
@@ -59,6 +61,7 @@ impl RepublishProgress {
             in_histories: false,
             replied: false,
             is_refused: false,
+            is_unreached: false,
             accepted: Arc::default(),
         }
     }
@@ -122,7 +125,7 @@ impl ProgressTable {
     /// Lets the next attempt of a refused dead letter try its targets again.
     pub(crate) fn forget_refusal(&mut self, entry: EntryId) {
         if let Some(progress) = self.0.get_mut(&entry) {
-            progress.is_refused = false;
+            (progress.is_refused, progress.is_unreached) = (false, false);
         }
     }
 

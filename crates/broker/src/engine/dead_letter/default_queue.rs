@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use amqp::Properties;
 use broker_core::channel::PublishOutcome;
-use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, DeadLetterWay, mark_giving_way};
+use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, mark_giving_way};
 use broker_core::queue::RemovalReason;
 use broker_core::{Millis, Timestamp, VhostName};
 use tokio::sync::mpsc;
@@ -86,7 +86,6 @@ impl Engine {
         (strategy, if_dropped): (DeathStrategy, RemovalReason),
     ) {
         attempt.fallback = Some(strategy);
-        let gives_way = attempt.way <= DeadLetterWay::KeepWhileRoom;
         let Some(mut letter) = DeadLetter::with_any_headers(source, job) else {
             if !attempt.way.is_kept() {
                 let outcome = RemovalReason::Unreadable;
@@ -104,17 +103,20 @@ impl Engine {
                 self.finish_dead_letter(source, attempt, job.removal(), if_dropped)
             };
         };
+        let room = self.room_in(&target);
+        let is_full = room.is_some_and(|room| room.is_full());
+        let gives_way = attempt.way.gives_way(job.progress.is_unreached, is_full);
         if gives_way && let Some(marked) = mark_giving_way(Properties::trusted(&letter.properties))
         {
             letter.properties = marked;
         }
         let message = letter.message();
         let bytes = u64::from(target.logical_bytes(message.lengths()));
-        match self.room_in(&target) {
+        match room {
             Some(room) if gives_way && bytes > room.space.giving_way_bytes_max => {
                 return self.finish_dead_letter(source, attempt, job.removal(), if_dropped);
             }
-            Some(room) if !gives_way => {
+            Some(room) if !gives_way && attempt.way.is_kept() => {
                 let free_bytes = room.space.bytes_max.saturating_sub(room.bytes);
                 if !(self.context.dead_letter_room).reserve(target.id, bytes, free_bytes) {
                     let why = DeadLetterFailure::DefaultQueueFull;

@@ -7,6 +7,7 @@
 //! | `KeepUntilConfirmed` | retried | retried for the others | done |
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use broker_core::dead_letter::DeadLetterWay;
 use broker_core::queue::RemovalReason;
@@ -88,6 +89,7 @@ impl Engine {
             return self.finish_dead_letter(source, attempt, removal, outcome);
         };
         let mut progress = receipt.progress.clone();
+        let is_unreached = receipt.is_unreached.load(Ordering::Acquire);
         match attempt.way {
             _ if attempt.fallback.is_some() && attempt.way.is_kept() => {
                 source.wait_for_default_queue(
@@ -109,14 +111,14 @@ impl Engine {
                 self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLettered);
             }
             DeadLetterWay::KeepWhileRoom | DeadLetterWay::Keep => {
-                progress.is_refused = true;
+                (progress.is_refused, progress.is_unreached) = (true, is_unreached);
                 source.record_progress(&self.context, attempt.entry, progress, &[]);
                 self.with_queue(source, |deferred| {
                     source.resend_dead_letters(&self.context, &[attempt.entry], deferred)
                 });
             }
             DeadLetterWay::PublishOnce if let Some(spare) = receipt.spare.clone() => {
-                progress.is_refused = true;
+                (progress.is_refused, progress.is_unreached) = (true, is_unreached);
                 let job = DeadLetterJob {
                     entry: attempt.entry,
                     loaded: Some(spare.loaded),
