@@ -12,7 +12,7 @@ use crate::router::{DELAY_HEADER, RouteRequest, RouteResult, carbon_copy_keys, d
 pub enum Origin {
     /// The queue that it died in.
     Queue,
-    /// The delayed exchange that it was published to, and that has not released it.
+    /// The delayed exchange that it has reached, and that has not released it.
     DelayedExchange,
 }
 
@@ -31,9 +31,9 @@ pub fn origin(
             .is_some_and(|delay| delay_ms_of(&delay).is_some())
     };
     let is_delayed = vhost
-        .exchange(exchange)
+        .exchange(died_in)
         .is_some_and(|found| found.is_delayed());
-    if died_in == exchange && is_delayed && is_waiting() {
+    if is_delayed && is_waiting() && vhost.leads_to(exchange, died_in) {
         return Some(Origin::DelayedExchange);
     }
     vhost.queue(died_in).map(|_| Origin::Queue)

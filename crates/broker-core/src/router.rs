@@ -136,6 +136,27 @@ impl Vhost {
         self.walk(request, out)
     }
 
+    /// Returns whether some message could get from the exchange `from` to the exchange `to`, through
+    /// bindings and alternate exchanges. An exchange that exists leads to itself.
+    pub fn leads_to(&self, from: &str, to: &str) -> bool {
+        let (Some(from), Some(to)) = (self.exchange_slot(from), self.exchange_slot(to)) else {
+            return false;
+        };
+        let (mut open, mut seen) = (vec![from], FxHashSet::default());
+        while let Some(slot) = open.pop() {
+            if slot == to {
+                return true;
+            }
+            if seen.insert(slot) {
+                let exchange = self.exchange_at(slot);
+                let alternate = exchange.record().alternate.as_ref();
+                open.extend(alternate.and_then(|name| self.exchange_slot(name.as_str())));
+                open.extend(exchange.bound_exchanges());
+            }
+        }
+        false
+    }
+
     /// Follows the bindings from the request's exchange, skipping the exchanges that `out` has
     /// visited.
     #[inline(always)]

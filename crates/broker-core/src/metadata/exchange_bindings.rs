@@ -108,6 +108,16 @@ impl Exchange {
         self.routing_kind == ExchangeKind::RecentHistory
     }
 
+    /// Returns the exchanges that are bound to this one, in no particular order.
+    pub(crate) fn bound_exchanges(&self) -> impl Iterator<Item = ExchangeSlot> {
+        self.outgoing
+            .keys()
+            .filter_map(|identity| match identity.target {
+                BindingTarget::Exchange(slot) => Some(slot),
+                BindingTarget::Queue(_) => None,
+            })
+    }
+
     /// Returns the outgoing bindings, oldest first.
     pub(crate) fn bindings(&self) -> Vec<(Arc<Binding>, BindingTarget)> {
         let mut sorted: Vec<_> = self.outgoing.iter().collect();

@@ -180,7 +180,13 @@ async fn a_redrive_publishes_to_an_exchange_only_what_a_delayed_exchange_has_not
     let delayed = json!({"type": "x-delayed-message", "arguments": {"x-delayed-type": "fanout"}});
     admin.create("/api/exchanges/%2F/later", delayed).await;
     admin.declare_plain("dead").await;
+    let binding = "/api/bindings/%2F/e/amq.topic/e/later";
+    admin
+        .expect_post(201, binding, json!({"routing_key": "#"}))
+        .await;
     for (queue, exchange, delay, moved) in [
+        ("later", "amq.topic", 60_000, 1),
+        ("later", "amq.topic", -60_000, 0),
         ("later", "later", 60_000, 1),
         // A deleted queue that had the exchange's name.
         ("later", "later", -60_000, 0),

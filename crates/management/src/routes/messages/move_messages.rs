@@ -421,7 +421,7 @@ impl MoveJob {
         let key = own_key.bytes_of_last_death(&death.routing_key);
         let original = (death.exchange.clone(), key.into_owned());
         let to = match origin {
-            Some(Origin::DelayedExchange) => original.clone(),
+            Some(Origin::DelayedExchange) => (queue.clone(), original.1.clone()),
             Some(Origin::Queue) if queue == self.record.name.as_str() => {
                 return Err(format!(
                     "messages that were dead-lettered from queue '{queue}' are back in it; \
