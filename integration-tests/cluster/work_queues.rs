@@ -78,7 +78,7 @@ fn expect_restored(channel: &Channel) {
     send(channel, &keyed("keys", "live", "held"));
     send(channel, &keyed("keys", "new", "new"));
     channel.expect_ready("keys", 2);
-    assert_eq!(channel.take_retried("keys", 2), ["new", "original"]);
+    assert_eq!(channel.take_soon("keys", 2), ["new", "original"]);
     assert_eq!(channel.get_soon("times").text(), "now");
     assert!(channel.get("times").is_none());
     let mut offers = [(); 2].map(|()| channel.get_soon("groups").text());
@@ -337,7 +337,7 @@ fn a_discard_through_a_follower_is_durable_when_it_replies() {
     let channel = confirming(cluster.channel(near));
     send(&channel, &keyed("q", "kept", "dropped"));
     send(&channel, &keyed("q", "cancelled", "its key is forgotten"));
-    assert_eq!(channel.take_retried("q", 1), ["its key is forgotten"]);
+    assert_eq!(channel.take_soon("q", 1), ["its key is forgotten"]);
     expect_soon("one message is scheduled", &json!(1), || {
         cluster.http(near).get("/api/queues/%2F/q")["messages"].clone()
     });
@@ -397,7 +397,7 @@ fn a_retry_loop_and_a_transaction_keep_their_message_despite_its_key() {
     worker.publish(&keyed("q", "k", "second"));
     worker.ack(&dead_letter);
     worker.call(&Method::new("tx.commit", vec![]));
-    assert_eq!(channel.take_retried("q", 1), ["second"]);
+    assert_eq!(channel.take_soon("q", 1), ["second"]);
 }
 
 #[test]

@@ -155,9 +155,16 @@ fn at_least_once_keeps_what_exceeds_its_length_limit_until_the_target_exists() {
     channel.expect_ready("source", 100);
 }
 
+/// Changes a setting of the queue `source`, which retries its dead letters.
+fn reconfigure_source(broker: &BrokerProcess) {
+    let definition = serde_json::json!({"poison-loop-returns": 11});
+    let policy = serde_json::json!({"pattern": "^source$", "definition": definition});
+    broker.http().put("/api/policies/%2F/retry", &policy);
+}
+
 /// The simulator's caretaker relies on this.
 #[test]
-fn an_unrelated_exchange_retries_the_dead_letters_that_a_target_has_refused() {
+fn new_settings_retry_refused_dead_letters_and_unrelated_declarations_do_not() {
     let broker = BrokerProcess::start();
     let channel = broker.channel();
     let target = QueueSpec::durable("target").argument("x-max-length", 1);
@@ -171,6 +178,35 @@ fn an_unrelated_exchange_retries_the_dead_letters_that_a_target_has_refused() {
     });
     assert_eq!(channel.purge("target"), 1);
     channel.declare_exchange(&ExchangeSpec::durable("unrelated", "fanout"));
+    channel.call(&exchange_bind("unrelated", "amq.topic", "#"));
+    channel.declare(&QueueSpec::durable("other"));
+    channel.bind("other", "unrelated", "");
+    // A retry would have taken the only place.
+    assert!(channel.publish_confirmed(&Publication::to_queue("target", "second")));
+    assert_eq!(channel.purge("target"), 1);
+    reconfigure_source(&broker);
+    assert_eq!(channel.get_soon("target").text(), "held");
+}
+
+#[test]
+fn held_dead_letters_follow_a_new_route_through_other_exchanges() {
+    let broker = BrokerProcess::start();
+    let channel = broker.channel();
+    let first = ExchangeSpec::durable("first", "direct").argument("alternate-exchange", "second");
+    channel.declare_exchange(&first);
+    let source = QueueSpec::quorum("source")
+        .argument("x-dead-letter-exchange", "first")
+        .argument("x-dead-letter-strategy", "at-least-once");
+    channel.declare(&source);
+    channel.put_all("source", ["held"]);
+    channel.discard(&channel.get_soon("source"));
+    expect_soon("the held dead letter", &true, || {
+        broker.http().get("/api/queues/%2F/source")["dead_letters_held"].is_object()
+    });
+    channel.declare_exchange(&ExchangeSpec::durable("second", "fanout"));
+    channel.call(&exchange_bind("amq.fanout", "second", ""));
+    channel.declare(&QueueSpec::durable("target"));
+    channel.bind("target", "amq.fanout", "");
     assert_eq!(channel.get_soon("target").text(), "held");
 }
 
@@ -375,8 +411,7 @@ fn a_dead_letter_that_waits_for_the_default_queue_tries_its_own_target_again() {
         "the default dead-letter queue is full",
     );
     assert_eq!(channel.purge("target"), 1);
-    // A new queue causes a retry.
-    channel.declare(&QueueSpec::durable("other"));
+    reconfigure_source(&broker);
     assert_eq!(channel.get_soon("target").text(), "failed");
 }
 

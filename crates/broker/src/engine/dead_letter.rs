@@ -28,7 +28,7 @@
 //! | `Read` | The message is on disk | No | Waits for it, or spares it | The read, which runs the queue again |
 //! | `Lease` | The source is replicated, and this node has no metadata lease | No | Waits for it, or spares it | The first tick with a lease |
 //! | `DefaultQueue` | That queue is missing, or has refused it | Yes | Saves it, or drops it | The first tick after the queue's creation, or after a second |
-//! | `Target` | It is at-least-once and has no route or was refused, or this replica cannot read it | Yes | Saves it, or drops it | A declaration, a binding, new settings or a repair; ticks after a reconnect or a lost leader; `DEAD_LETTER_RETRY_MS` |
+//! | `Target` | It is at-least-once and has no route or was refused, or this replica cannot read it | Yes | Saves it, or drops it | A declaration or a binding on its way, new settings or a repair; ticks after a reconnect or a lost leader; `DEAD_LETTER_RETRY_MS` |
 //! | `Room` | The default queue is full, and it must not give way | Yes | Saves it, or drops it | Ample room in that queue; all that ends `Target` |
 //! | `DiskSpace` | It has several targets during a disk alarm | Yes | Saves it, or drops it | The end of the alarm; all that ends `Target` |
 //!
@@ -149,23 +149,32 @@ pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
     }
 }
 
+/// The bit that is set in a route which depends only on the message's own routing key.
+const ONE_KEY: u64 = 1;
+
+/// Returns the route of the dead letters that have only this routing key.
+fn route_of_key(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    key.hash(&mut hasher);
+    hasher.finish() | ONE_KEY
+}
+
 /// Like [`attempt_of`], with the route by which the dead letter is grouped if it is held.
 fn routed_attempt_of(job: &DeadLetterJob, has_fixed_key: bool) -> DeadLetterAttempt {
-    let mut hasher = DefaultHasher::new();
+    let mut attempt = attempt_of(job);
     let may_be_held = job.way >= DeadLetterWay::Keep && !has_fixed_key;
     let loaded = job.loaded.as_ref().filter(|_| may_be_held);
     if let Some(blob) = loaded.and_then(|loaded| loaded.blob()) {
-        blob.routing_key.bytes().hash(&mut hasher);
+        attempt.route = route_of_key(&blob.routing_key.bytes());
         for name in ["CC", "BCC"] {
             if let Some(keys) = Properties::trusted(blob.properties).header(name) {
-                format!("{keys:?}").hash(&mut hasher);
+                let mut hasher = DefaultHasher::new();
+                (attempt.route, format!("{keys:?}")).hash(&mut hasher);
+                attempt.route = hasher.finish() & !ONE_KEY;
             }
         }
     }
-    DeadLetterAttempt {
-        route: hasher.finish(),
-        ..attempt_of(job)
-    }
+    attempt
 }
 
 /// Returns whether this dead letter has left its queue in a flood, and is kept if no target takes it.

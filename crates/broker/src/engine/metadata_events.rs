@@ -33,7 +33,7 @@ impl Engine {
                     log_unknown_arguments(&record.vhost, "queue", record.name.as_str(), &unknown);
                     // This starts the queue's expiry timer (`x-expires`).
                     self.activate_queue(&self.add_declared_queue(self.new_queue(record)));
-                    self.try_held_routes(&record.vhost, None);
+                    self.retry_for_queue(&record.vhost, record.name.as_str());
                 }
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
                 MetadataEvent::QueueReconfigured { record } => {
@@ -61,7 +61,7 @@ impl Engine {
                     created: true,
                 } => {
                     self.recent_histories.replay(self, vhost, binding);
-                    self.try_held_routes(vhost, Some(binding));
+                    self.retry_for_binding(vhost, binding);
                 }
                 MetadataEvent::ExchangeDeclared {
                     record,
@@ -77,7 +77,7 @@ impl Engine {
                     if let Some(store) = delayed::store(self, record) {
                         self.activate_queue(&self.add_declared_queue(store));
                     }
-                    self.retry_dead_letters(&record.vhost);
+                    self.retry_for_exchange(&record.vhost, record.name.as_str());
                 }
                 MetadataEvent::ExchangeDeleted { record, .. } => {
                     self.recent_histories.remove(&record.vhost, &record.name);

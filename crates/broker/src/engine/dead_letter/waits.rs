@@ -8,6 +8,7 @@ use broker_core::metadata::{Binding, Destination};
 use broker_core::{Timestamp, VhostName};
 
 use super::default_queue::RETRY_DELAY;
+use super::{ONE_KEY, route_of_key};
 use crate::engine::Engine;
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait::{
@@ -70,30 +71,64 @@ impl Engine {
         missing
     }
 
-    /// Retries the held dead letters of a vhost, because a new exchange may have given them a
-    /// route.
-    pub(in crate::engine) fn retry_dead_letters(&self, vhost: &VhostName) {
-        self.end_wait(Target, |source, _| source.vhost == *vhost);
+    /// Retries the held dead letters that may get to a new exchange.
+    pub(in crate::engine) fn retry_for_exchange(&self, vhost: &VhostName, exchange: &str) {
+        self.end_wait(Target, |source, _| self.may_pass(source, vhost, exchange));
     }
 
-    /// Retries those that a new queue or binding may have given a route.
-    pub(in crate::engine) fn try_held_routes(&self, vhost: &VhostName, binding: Option<&Binding>) {
+    /// Retries those that a new binding may have given a route.
+    pub(in crate::engine) fn retry_for_binding(&self, vhost: &VhostName, binding: &Binding) {
+        let exchange = binding.source.as_str();
         // Such a binding can tell apart dead letters with the same routing keys.
-        let reads_headers = |binding: &Binding| {
-            !binding.arguments.is_empty() || !matches!(binding.destination, Destination::Queue(_))
-        };
-        if binding.is_some_and(reads_headers) {
-            return self.retry_dead_letters(vhost);
+        if !binding.arguments.is_empty() || !matches!(binding.destination, Destination::Queue(_)) {
+            return self.retry_for_exchange(vhost, exchange);
         }
+        for source in self.held_sources_through(vhost, exchange) {
+            self.with_queue(&source, |deferred| {
+                source.try_held_routes(&self.context, |_| true, deferred)
+            });
+        }
+    }
+
+    /// Retries those that the default exchange may route to a new queue, which has no other binding.
+    pub(in crate::engine) fn retry_for_queue(&self, vhost: &VhostName, name: &str) {
+        let own_route = route_of_key(name.as_bytes());
+        for source in self.held_sources_through(vhost, "") {
+            let settings = self.settings_of(&source);
+            if (settings.dead_letter_routing_key.as_deref()).is_some_and(|key| key != name) {
+                continue;
+            }
+            let may_match = |route: u64| route == own_route || route & ONE_KEY == 0;
+            self.with_queue(&source, |deferred| {
+                source.try_held_routes(&self.context, may_match, deferred)
+            });
+        }
+    }
+
+    /// Returns the queues whose held dead letters may pass through this exchange.
+    fn held_sources_through(&self, vhost: &VhostName, exchange: &str) -> Vec<Arc<Queue>> {
+        let mut sources = Vec::new();
         for (id, _) in self.context.waiting_sources.of(Target) {
             match self.context.queue(id) {
                 None => self.context.waiting_sources.remove(Target, id),
-                Some(source) if source.vhost == *vhost => self.with_queue(&source, |deferred| {
-                    source.try_held_routes(&self.context, deferred)
-                }),
+                Some(source) if self.may_pass(&source, vhost, exchange) => sources.push(source),
                 Some(_) => {}
             }
         }
+        sources
+    }
+
+    /// Returns whether the dead letters of `source` may pass through this exchange. It reads no message.
+    fn may_pass(&self, source: &Queue, vhost: &VhostName, exchange: &str) -> bool {
+        if source.vhost != *vhost {
+            return false;
+        }
+        let settings = self.settings_of(source);
+        let Some(first) = &settings.dead_letter_exchange else {
+            return false;
+        };
+        let metadata = self.metadata.read();
+        (metadata.vhost(vhost)).is_ok_and(|own| own.leads_to(first.as_str(), exchange))
     }
 
     /// Ends a wait in the queues that `is_due` selects. It gets the earliest time of their retry.

@@ -30,15 +30,15 @@ impl HeldRoutes {
         Some(route)
     }
 
-    /// Returns the oldest dead letter of each route. Forgets those before it that have left the queue.
-    pub(super) fn samples(&mut self, is_live: impl Fn(EntryId) -> bool) -> Vec<EntryId> {
+    /// Returns each route with its oldest dead letter. Forgets those before it that have left the queue.
+    pub(super) fn samples(&mut self, is_live: impl Fn(EntryId) -> bool) -> Vec<(u64, EntryId)> {
         let entries = self.by_route.values();
         let gone = entries.flat_map(|entries| entries.iter().take_while(|id| !is_live(**id)));
         for entry in Vec::from_iter(gone.copied()) {
             self.remove(entry);
         }
-        let firsts = self.by_route.values().filter_map(BTreeSet::first);
-        firsts.copied().collect()
+        let routes = self.by_route.iter();
+        Vec::from_iter(routes.filter_map(|(route, entries)| Some((*route, *entries.first()?))))
     }
 
     /// Forgets a dead letter that has found a place, and takes the others of its route.
@@ -63,9 +63,9 @@ mod tests {
         for (entry, route) in [(1, 7), (2, 8), (3, 7), (4, 8), (5, 7)] {
             held.add(EntryId(entry), route);
         }
-        assert_eq!(held.samples(|_| true), [1, 2].map(EntryId));
+        assert_eq!(held.samples(|_| true), [(7, EntryId(1)), (8, EntryId(2))]);
         assert_eq!(held.take_followers(EntryId(1)), [3, 5].map(EntryId));
         assert!(held.take_followers(EntryId(3)).is_empty());
-        assert_eq!(held.samples(|id| id != EntryId(2)), [EntryId(4)]);
+        assert_eq!(held.samples(|id| id != EntryId(2)), [(8, EntryId(4))]);
     }
 }

@@ -113,10 +113,11 @@ impl Queue {
         lock.unwrap_or_default()
     }
 
-    /// Publishes one held dead letter of each route again.
+    /// Publishes one held dead letter of each route that `may_match` again.
     pub(crate) fn try_held_routes(
         self: &Arc<Self>,
         context: &QueueContext,
+        may_match: impl Fn(u64) -> bool,
         deferred: &mut Deferred,
     ) {
         let samples = self.with_state(|state| {
@@ -125,12 +126,14 @@ impl Queue {
             Some(routes.samples(|id| machine.entry(id).is_some()))
         });
         let samples = samples.flatten().unwrap_or_default();
+        let matching = samples.iter().filter(|(route, _)| may_match(*route));
+        let matching = Vec::from_iter(matching.map(|(_, entry)| *entry));
         self.with_machine(context, deferred, |machine, _, effects| {
             // The routes are forgotten when this node stops leading.
             if samples.is_empty() {
                 machine.retry_dead_letters(effects);
             } else {
-                machine.retry_dead_letters_among(&samples, effects);
+                machine.retry_dead_letters_among(&matching, effects);
             }
         });
     }
