@@ -35,6 +35,30 @@ fn what_is_confirmed_while_the_node_of_a_queue_starts_is_in_the_queue() {
 }
 
 #[test]
+fn a_consumer_on_another_node_gets_its_deliveries_once_the_node_of_its_queue_has_started() {
+    let mut cluster = TestCluster::start();
+    cluster.channel(1).declare(&QueueSpec::durable("q"));
+    let message = Publication::to_queue("q", "m").with(Properties::persistent());
+    assert!(cluster.channel(1).publish_confirmed(&message));
+    let consumer = cluster.channel(2);
+    consumer.prefetch(1);
+    consumer.consume(&ConsumerSpec::of("q"));
+    let first = consumer.expect_delivery();
+    let message = Publication::to_queue("q", "next").with(Properties::persistent());
+    assert!(cluster.channel(1).publish_confirmed(&message));
+    cluster.kill(1);
+    // The consumer has credit when it attaches again, and no client acts after that.
+    consumer.ack(&first);
+    cluster.restart(&[1]);
+    let mut delivery = consumer.expect_delivery();
+    if delivery.text() == "m" {
+        consumer.ack(&delivery);
+        delivery = consumer.expect_delivery();
+    }
+    assert_eq!(delivery.text(), "next");
+}
+
+#[test]
 fn a_queue_on_another_node_accepts_its_capacity_plus_one_message() {
     let cluster = TestCluster::start();
     cluster
