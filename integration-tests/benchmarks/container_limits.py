@@ -17,12 +17,13 @@ from collections import Counter
 from pathlib import Path
 
 from benchmark_kit.containers import Unavailable
+from benchmark_kit.containers.alarm_loads import ALARM_LOADS
 from benchmark_kit.containers.disk_loads import DISK_LOADS
 from benchmark_kit.containers.judge import judge
 from benchmark_kit.containers.process_loads import LIMIT_LOADS, MEMORY_LOADS
 from benchmark_kit.containers.trial import Load
 
-LOADS = MEMORY_LOADS | LIMIT_LOADS | DISK_LOADS
+LOADS = MEMORY_LOADS | LIMIT_LOADS | ALARM_LOADS | DISK_LOADS
 
 
 def parse_options() -> argparse.Namespace:

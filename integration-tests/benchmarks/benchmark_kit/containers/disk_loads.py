@@ -48,18 +48,18 @@ async def publish_numbers(
     return confirmed
 
 
-async def until_lasting_alarm(trial: Trial) -> None:
-    """A disk alarm that the broker ends by itself would prove nothing about the way out."""
+async def until_lasting_alarm(trial: Trial, resource: str = "disk") -> None:
+    """An alarm that the broker ends by itself would prove nothing about the way out."""
     last_without = time.monotonic()
 
     async def has_lasted() -> bool:
         nonlocal last_without
         status, text = await trial.node(0).ask(ALARMS)
-        if status != 503 or '"disk"' not in text:
+        if status != 503 or f'"{resource}"' not in text:
             last_without = time.monotonic()
         return time.monotonic() - last_without > LASTING_ALARM_SECONDS
 
-    await trial.until("waiting for a lasting disk alarm", has_lasted)
+    await trial.until(f"waiting for a lasting {resource} alarm", has_lasted)
 
 
 async def fanout(trial: Trial, client: Client, stored: Numbers) -> None:

@@ -44,13 +44,17 @@ async def started(
     with contextlib.ExitStack() as stack:
         mib, ports = load.memory_mib or trial.memory_mib, free_ports(count)
         for number, group in enumerate(
-            stack.enter_context(limits.groups(count, mib, load.pids)), 1
+            stack.enter_context(limits.groups(count, mib, load.pids, load.is_nested)), 1
         ):
             volume = scratch / f"volume-{number}"
             volume.mkdir()
-            if size := load.volumes_mib[number - 1]:
+            if load.is_on_tmpfs:
+                # It is so large that memory runs out before the disk alarm comes.
+                stack.enter_context(limits.tmpfs(volume, 4 * mib))
+            elif size := load.volumes_mib[number - 1]:
                 stack.enter_context(limits.volume(volume, size))
             command = [*load.prefix, *broker_command(trial.broker, volume, number, ports)]
+            command += (f"--set={each}" for each in load.settings)
             if load.policy_file:
                 trial.policy_file.write_text(load.policy_file)
                 command.append(f"--set=policies.path={trial.policy_file}")
@@ -95,12 +99,12 @@ def death(trial: Trial) -> Failure | None:
     return None
 
 
-async def watch(trial: Trial, patience: float) -> None:
-    while time.monotonic() - trial.last_progress < patience:
+async def watch(trial: Trial) -> None:
+    while time.monotonic() - trial.last_progress < trial.patience:
         if failure := death(trial):
             raise failure
         await asyncio.sleep(POLL_SECONDS)
-    raise Failure("stuck", f"no progress for {patience:g} s")
+    raise Failure("stuck", f"no progress for {trial.patience:g} s")
 
 
 async def work(trial: Trial, loads: Sequence[Load]) -> None:
@@ -120,9 +124,9 @@ async def work(trial: Trial, loads: Sequence[Load]) -> None:
         raise Failure("failed", "not all were served")
 
 
-async def outcome(trial: Trial, loads: Sequence[Load], patience: float) -> Failure | None:
+async def outcome(trial: Trial, loads: Sequence[Load]) -> Failure | None:
     try:
-        await beside(work(trial, loads), watch(trial, patience))
+        await beside(work(trial, loads), watch(trial))
         return death(trial)
     except Failure as error:
         failure = error
@@ -149,7 +153,7 @@ async def judge(
     setup = max(loads, key=lambda load: bool(load.policy_file))
     async with started(trial, setup, setup.nodes or options.nodes, scratch, logs):
         with sampled(trial.nodes) as peaks:
-            failure = await outcome(trial, loads, options.patience)
+            failure = await outcome(trial, loads)
     peak, limit = max(peaks), trial.nodes[0].group.limit
     if peak > limit and not failure:
         failure = Failure("killed", "with its TCP buffers, a node exceeded its limit")

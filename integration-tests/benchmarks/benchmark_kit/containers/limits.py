@@ -12,6 +12,7 @@ from . import MIB, Unavailable
 
 NAME = f"sluicemq-benchmark-{os.getpid()}"
 INODES = 4096
+V1_MEMORY_ROOT = "/sys/fs/cgroup/memory"
 
 
 def own_group(controller: str) -> Path:
@@ -51,15 +52,23 @@ class Group:
     """The limits of one node. They are removed when the stack closes."""
 
     def __init__(
-        self, stack: contextlib.ExitStack, number: int, parents: dict[str, Path], mib: int
+        self,
+        stack: contextlib.ExitStack,
+        number: int,
+        parents: dict[str, Path],
+        mib: int,
+        is_nested: bool,
     ) -> None:
         self.paths = {name: parent / f"{NAME}-{number}" for name, parent in parents.items()}
         for path in set(self.paths.values()):
             path.mkdir()
             stack.callback(path.rmdir)
-        self.memory = self.paths["memory"]
+        self.memory = self.limited = self.paths["memory"]
         self.is_v2 = (self.memory / "memory.max").exists()
         self.limit_memory(mib)
+        self.hiding: list[str] = []
+        if is_nested:
+            self.nest(stack)
         if not self.is_v2:
             (self.memory / "memory.swappiness").write_text("0")
             # Version 1 counts TCP buffers only if they have a limit. This one is never reached.
@@ -67,16 +76,36 @@ class Group:
         elif (swap := self.memory / "memory.swap.max").exists():
             swap.write_text("0")
 
+    def nest(self, stack: contextlib.ExitStack) -> None:
+        """Run the node in a child without a limit, which is all that it sees of version 1."""
+        self.memory = self.limited / "node"
+        for name, path in self.paths.items():
+            if path == self.limited:
+                self.paths[name] = self.memory
+        if self.is_v2:
+            # Version 2 has no figure for the limit of a hidden parent, so that stays visible.
+            (self.limited / "cgroup.subtree_control").write_text("+memory")
+        self.memory.mkdir()
+        stack.callback(self.memory.rmdir)
+        if not self.is_v2:
+            script = f'mount --bind "$1" {V1_MEMORY_ROOT} && shift && exec "$@"'
+            self.hiding = ["unshare", "--mount", "sh", "-c", script, "sh", str(self.memory)]
+            try:
+                run(*self.hiding, "true")
+            except (BenchmarkError, OSError) as error:
+                raise Unavailable(f"cannot hide the parent group: {error}") from error
+
     def limit_memory(self, mib: int) -> None:
         file = "memory.max" if self.is_v2 else "memory.limit_in_bytes"
-        (self.memory / file).write_text(str(mib * MIB))
+        (self.limited / file).write_text(str(mib * MIB))
         self.limit = mib * MIB
 
     def prefix(self) -> list[str]:
         """Return the words that make a command run in this group."""
         script = 'echo $$ >"$1" && shift && exec "$@"'
         files = (str(path / "cgroup.procs") for path in set(self.paths.values()))
-        return [word for file in files for word in ("sh", "-c", script, "sh", file)]
+        joining = [word for file in files for word in ("sh", "-c", script, "sh", file)]
+        return joining + self.hiding
 
     def counters(self, file: str) -> dict[str, int]:
         rows = re.findall(r"(\w+) (\d+)", (self.memory / file).read_text())
@@ -94,13 +123,13 @@ class Group:
 
 
 @contextlib.contextmanager
-def groups(count: int, mib: int, pids: int | None) -> Iterator[list[Group]]:
+def groups(count: int, mib: int, pids: int | None, is_nested: bool) -> Iterator[list[Group]]:
     with contextlib.ExitStack() as stack:
         try:
             parents = {name: own_group(name) for name in ["memory", *(["pids"] if pids else [])]}
             for controller, parent in parents.items():
                 enable(controller, parent, stack)
-            made = [Group(stack, number, parents, mib) for number in range(1, count + 1)]
+            made = [Group(stack, number, parents, mib, is_nested) for number in range(1, count + 1)]
             if pids:
                 for group in made:
                     (group.paths["pids"] / "pids.max").write_text(str(pids))
@@ -123,3 +152,16 @@ def volume(directory: Path, mib: int) -> Iterator[None]:
             raise Unavailable(f"cannot mount a volume: {error}") from error
         stack.callback(run, "umount", directory)
         yield
+
+
+@contextlib.contextmanager
+def tmpfs(directory: Path, mib: int) -> Iterator[None]:
+    """Mount an empty tmpfs. Its pages are charged to the group of the process that writes them."""
+    try:
+        run("mount", "-t", "tmpfs", "-o", f"size={mib}M", "tmpfs", directory)
+    except (BenchmarkError, OSError) as error:
+        raise Unavailable(f"cannot mount a tmpfs: {error}") from error
+    try:
+        yield
+    finally:
+        run("umount", directory)

@@ -107,6 +107,7 @@ class Trial:
         self.broker: Path = options.broker
         self.memory_mib: int = options.memory
         self.scale: int = options.scale
+        self.patience: float = options.patience
         self.policy_file = directory / "policies.yaml"
         self.nodes: list[Member] = []
         # Each load gets what it cannot do without, and then waits here for the others.
@@ -240,5 +241,10 @@ class Load:
     prefix: tuple[str, ...] = ()
     # The size of each node's volume, or None for the benchmark's own directory.
     volumes_mib: tuple[int | None, ...] = (None, None, None)
+    # Whether the data is in memory instead, where it counts towards the node's limit.
+    is_on_tmpfs: bool = False
+    # Whether the memory limit is on the parent of the node's group.
+    is_nested: bool = False
+    settings: tuple[str, ...] = ()
     policy_file: str | None = None
     serves_all: bool = False
