@@ -552,7 +552,7 @@ quorum:
   # the same queue, as in a retry loop. keep: it is enqueued again. drop: it is dropped as a
   # dead-letter cycle, as in RabbitMQ. Scope: shared.
   delivery_limit_cycles: keep
-  # The guarantee for dead letters. at-most-once: published once, without waiting for a confirm.
+  # The guarantee for dead letters. at-most-once: one that no target takes is not published again.
   # at-least-once: kept by the source queue until every target has confirmed them. Scope: shared.
   dead_letter_strategy: at-most-once
   # Whether messages that would otherwise be lost go to the queue sluicemq.dead-letters of their
@@ -564,7 +564,7 @@ quorum:
   default_dead_letter_queue_max_size: off
   # How long such a queue keeps a message, or off. Scope: shared.
   default_dead_letter_queue_max_age: off
-  # The same for these queues together. With null, a tenth of the node's data and free disk space.
+  # The size of these queues together. With null, a tenth of the node's data and free disk space.
   # Scope: shared.
   default_dead_letter_queue_max_total_size: null
   # Which requeued messages wait before they are delivered again: disabled, all, failed (reject,

@@ -96,7 +96,7 @@ pub enum Overflow {
     DropHead,
     /// New messages are refused.
     RejectPublish,
-    /// New messages are refused and dead-lettered. Quorum queues drop from the head instead.
+    /// New messages are refused and dead-lettered.
     RejectPublishDlx,
     /// Publishers are blocked, and the queue drops nothing.
     FlowControl,
@@ -133,7 +133,7 @@ impl Overflow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DeadLetterStrategy {
-    /// The dead letter is published once, without waiting for a confirm.
+    /// A dead letter that no target takes is not published again.
     #[default]
     AtMostOnce,
     /// The dead letter is kept until the target queues have confirmed it.

@@ -385,8 +385,8 @@ fn log_incident(incident: &Incident) {
         ),
         IncidentKind::DeadLettersHeld { why } => tracing::warn!(
             %vhost, %queue, %why,
-            "failed to dead-letter messages; keeping them and retrying when the topology \
-             changes and every three minutes"
+            "failed to dead-letter messages; keeping them and retrying; \
+             `sluicectl queue why` names the way out"
         ),
         IncidentKind::DeadLettersReleased => {
             tracing::info!(%vhost, %queue, "resumed dead-lettering the messages that were kept for retry");

@@ -129,7 +129,7 @@ word! {
 word! {
     /// The delivery guarantee for dead letters.
     DeadLetterStrategy, "one of at-most-once, at-least-once",
-    /// Published once, without waiting for a confirm.
+    /// Not published again if no target takes it.
     AtMostOnce = "at-most-once",
     /// Kept until the targets have confirmed.
     AtLeastOnce = "at-least-once",
