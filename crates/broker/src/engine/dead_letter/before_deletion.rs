@@ -2,7 +2,8 @@
 //! proposed. That needs no target and no room in that queue.
 //!
 //! The leader removes each one only when that queue has stored it, so a crash or a failover can duplicate
-//! it but not lose it. The copies go through the journal, which has a reserve on a full disk.
+//! it but not lose it. The copies go through the journal, which has a reserve on a full disk. What that queue
+//! refuses, or does not store in time, waits for it in a file (`dead_letter_files`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::base::{clock, offload};
 use crate::engine::Engine;
 use crate::engine::dead_letter_files::encode_dead_letter_for;
+use crate::format::dead_letter_file;
 use crate::log::completion::DeadLetterAttempt;
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait;
@@ -107,18 +109,48 @@ impl Engine {
         let end = Instant::now() + STALL_MAX;
         while !batch.blobs.is_empty() && self.context.has_queue(queue.id) {
             let is_stopping = self.context.is_stopping.load(Ordering::Acquire);
-            if is_stopping || Instant::now() >= end || !self.context.leads(queue.driver) {
+            if is_stopping || !self.context.leads(queue.driver) {
                 return false;
             }
             queue.extend_deletion();
+            if Instant::now() >= end {
+                return self.save_for_deletion(queue, batch);
+            }
             if self.default_queue_of(&queue.vhost).is_none() {
                 queue.request_default_queue(&self.context);
             } else if self.has_lease() {
                 batch = self.send_for_deletion(queue, batch, end).await;
+                return batch.blobs.is_empty() || self.save_for_deletion(queue, batch);
             }
-            if !batch.blobs.is_empty() {
-                sleep(RETRY_DELAY).await;
-            }
+            sleep(RETRY_DELAY).await;
+        }
+        true
+    }
+
+    /// Leaves in a file what the default queue has not stored, and removes it from the queue.
+    fn save_for_deletion(&self, queue: &Arc<Queue>, batch: Batch) -> bool {
+        if !self.context.leads(queue.driver) {
+            return false;
+        }
+        let written = offload::blocking(|| {
+            (self.dead_letter_files).write(&self.context.data_dir, 0, |out| {
+                dead_letter_file::write_header(out, &queue.vhost, &queue.name)?;
+                for blob in &batch.blobs {
+                    dead_letter_file::write_record(out, blob)?;
+                }
+                dead_letter_file::write_end(out)
+            })
+        });
+        self.context.activity.record();
+        if let Err(error) = written {
+            tracing::warn!(vhost = %queue.vhost, queue = %queue.name, %error,
+                "failed to save the dead letters of a queue before its deletion; check the disk \
+                 and its free space");
+            return false;
+        }
+        for (attempt, removal) in batch.removals {
+            let outcome = RemovalReason::DefaultDeadLetterQueue;
+            self.finish_dead_letter(queue, attempt, removal, outcome);
         }
         true
     }
