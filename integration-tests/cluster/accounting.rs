@@ -71,8 +71,11 @@ fn a_full_default_queue_blocks_publishers_on_every_node_and_loses_nothing_in_a_f
     let publisher = cluster.channel(survivor);
     publisher.confirm_select();
     publisher.put("work", "held");
-    publisher.connection().wait_for(0, &["connection.blocked"]);
+    publisher.sync();
     let control = cluster.channel(survivor);
+    control.declare(&QueueSpec::quorum("healthy"));
+    control.put_all("healthy", ["passes"]);
+    assert_eq!(control.ready("work"), 0);
     assert_eq!(control.purge(DEFAULT_QUEUE), 3);
     control.expect_ready(DEFAULT_QUEUE, 3);
     assert_eq!(control.get_soon("work").text(), "held");

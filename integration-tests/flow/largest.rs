@@ -46,7 +46,7 @@ fn a_message_of_128_mib_is_delivered() {
 #[test]
 fn a_requester_that_leaves_its_direct_replies_unread_is_closed() {
     const REPLY_TO: &str = "amq.rabbitmq.reply-to";
-    let broker = BrokerProcess::start();
+    let broker = BrokerProcess::start_with(&["log.level=info"]);
     let is_closed = broker.watch_log("direct replies are waiting");
     let (requester, responder) = (broker.channel(), broker.channel());
     responder.declare(&QueueSpec::durable("requests"));

@@ -264,7 +264,11 @@ impl Fixture {
             }
             Removal::UnroutableDeadLetter => {
                 self.nack_all(false);
-                ("default_dead_letter_queue", STORED)
+                match self.pair.1 {
+                    // Such dead letters give way when the disk is short.
+                    Block::DiskAlarm => ("dead_letter_unroutable", STORED),
+                    _ => ("default_dead_letter_queue", STORED),
+                }
             }
             Removal::MessageTtl => {
                 self.nack_all(true);
