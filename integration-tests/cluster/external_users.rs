@@ -19,7 +19,7 @@ fn start_cluster(service: &AuthService) -> TestCluster {
 fn users_with_the_same_name_are_strangers_through_another_node() {
     let service = AuthService::start();
     let cluster = start_cluster(&service);
-    expect_namesakes_separated(&cluster.http(2), cluster.address(1));
+    expect_namesakes_separated(&cluster.http(2), cluster.node(1).address());
 }
 
 #[test]
