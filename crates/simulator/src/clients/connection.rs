@@ -651,19 +651,21 @@ impl Connection {
             if let Some(second) = self.second.take() {
                 second.close().await;
             }
-            if is_by_client
-                && self.channel.begin_close().await
-                && let Err(refusal) = self.await_deferred_acks().await
-            {
-                self.fail(&refusal);
+            let mut awaited = Ok(());
+            if is_by_client && self.channel.begin_close().await {
+                awaited = self.await_deferred_acks().await;
+            }
+            if let Err(refusal) = &awaited {
+                self.fail(refusal);
             }
             let closed = self.channel.close_for_client().await;
             if closed.is_ok() {
                 history::record(Event::Closed(self.id));
             }
-            let outcome = match stored {
-                Some(stored) if closed.is_ok() => stored.await,
-                _ => closed,
+            // A connection that the broker has closed gets no answer, and waits for none.
+            let outcome = match (stored, awaited.and(closed)) {
+                (Some(stored), Ok(())) => stored.await,
+                (_, outcome) => outcome,
             };
             match (outcome, self.mode) {
                 (Ok(()), Mode::Plain(published)) => {
