@@ -4,7 +4,8 @@
 //! prefix = length and flags u32 · their complement u32 · CRC-32C of the bytes that follow u32
 //! ```
 //!
-//! The length is checked on its own, because the reader would wait for the bytes of a wrong one.
+//! The length is checked on its own, because the reader would wait for the bytes of a wrong one. A link
+//! with a TLS session of its own leaves the CRC out, as 0, because TLS detects any damage.
 
 use super::error::LinkError;
 
@@ -20,6 +21,11 @@ pub fn frame_prefix<'a>(
     let mut prefix = [0; PREFIX_BYTES];
     prefix.copy_from_slice([length, !length, crc].map(u32::to_le_bytes).as_flattened());
     prefix
+}
+
+/// Returns a prefix without a CRC.
+pub(super) fn prefix_without_crc(length: u32) -> [u8; PREFIX_BYTES] {
+    frame_prefix(length, [])
 }
 
 /// Returns a frame with its prefix, to be written without the send queue.

@@ -74,7 +74,8 @@ pub(super) struct Offer<'a> {
 }
 
 impl Offer<'_> {
-    fn starts_tls(&self, version: u16) -> bool {
+    /// Returns whether a link of this version has a TLS session of its own, from end to end.
+    pub(super) fn starts_tls(&self, version: u16) -> bool {
         version >= VERSION_WITH_TLS && !self.is_encrypted
     }
 }

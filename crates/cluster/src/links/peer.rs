@@ -12,7 +12,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::Notify;
 use tokio::time::{self, Instant};
 
-use super::checksum::frame_prefix;
+use super::checksum::{frame_prefix, prefix_without_crc};
 use super::chunks::Chunks;
 use super::error::LinkError;
 use super::handshake::{self, Agreement, Offer, Secret, VERSION_WITH_TLS, VERSIONS, Versions};
@@ -187,12 +187,16 @@ impl Peer {
     }
 
     /// Moves the next write into `out`. The result is that of [`SendQueue::take`].
-    pub(super) fn take(&self, out: &mut Chunks) -> usize {
+    pub(super) fn take(&self, out: &mut Chunks, has_crc: bool) -> usize {
         let mut parts = Vec::new();
         let round_bytes = self.waiting.lock().take(&mut parts);
         for piece in parts.chunk_by(|_, (length, _)| length.is_none()) {
-            let bytes = piece.iter().map(|(_, bytes)| &bytes[..]);
-            out.copy(&frame_prefix(piece[0].0.unwrap_or(0), bytes));
+            let length = piece[0].0.unwrap_or(0);
+            out.copy(&if has_crc {
+                frame_prefix(length, piece.iter().map(|(_, bytes)| &bytes[..]))
+            } else {
+                prefix_without_crc(length)
+            });
             piece.iter().for_each(|(_, bytes)| out.share(bytes));
         }
         round_bytes

@@ -94,6 +94,7 @@ async fn serve(
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let mut pieces = Pieces::default();
+    let has_crc = !config.offer().starts_tls(version);
     let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();
@@ -113,7 +114,7 @@ async fn serve(
             claim.renew();
         }
         let known = links.peer_status(from);
-        while let Some(frame) = next_frame(&mut buffer, &mut pieces)? {
+        while let Some(frame) = next_frame(&mut buffer, &mut pieces, has_crc)? {
             if incoming.is_none()
                 && frames.is_empty()
                 && let Some(to) = relay::relay_target(&frame)
@@ -189,7 +190,11 @@ impl Pieces {
 }
 
 /// Takes the next complete frame from `buffer`.
-fn next_frame(buffer: &mut BytesMut, pieces: &mut Pieces) -> Result<Option<Bytes>, LinkError> {
+fn next_frame(
+    buffer: &mut BytesMut,
+    pieces: &mut Pieces,
+    has_crc: bool,
+) -> Result<Option<Bytes>, LinkError> {
     while let Some(prefix) = buffer.first_chunk() {
         let (prefix, crc) = checksum::read_prefix(prefix)?;
         let flags = prefix & (MORE_PIECES | LAST_PIECE);
@@ -201,7 +206,9 @@ fn next_frame(buffer: &mut BytesMut, pieces: &mut Pieces) -> Result<Option<Bytes
         if buffer.len() < PREFIX_BYTES + len {
             break;
         }
-        checksum::verify(crc, &buffer[PREFIX_BYTES..][..len])?;
+        if has_crc {
+            checksum::verify(crc, &buffer[PREFIX_BYTES..][..len])?;
+        }
         buffer.advance(PREFIX_BYTES);
         if flags == 0 {
             return Ok(Some(buffer.split_to(len).freeze()));
@@ -246,7 +253,7 @@ mod tests {
     fn any_flipped_bit_is_an_error_without_waiting_for_more_bytes() {
         let prefix = checksum::frame_prefix(10, [&b"amount"[..], b"=100"]);
         let sent = BytesMut::from_iter(prefix.iter().chain(b"amount=100"));
-        let read = |mut bytes| next_frame(&mut bytes, &mut Pieces::default());
+        let read = |mut bytes| next_frame(&mut bytes, &mut Pieces::default(), true);
         assert_eq!(read(sent.clone()).unwrap().unwrap(), "amount=100");
         for bit in 0..8 * sent.len() {
             let mut received = sent.clone();
@@ -268,11 +275,11 @@ mod tests {
             buffer.put_slice(&checksum::frame_prefix(length, [text.as_bytes()]));
             buffer.put_slice(text.as_bytes());
         }
-        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces).unwrap());
+        let frames = std::iter::from_fn(|| next_frame(&mut buffer, &mut pieces, true).unwrap());
         assert_eq!(Vec::from_iter(frames), ["urgent", "large"]);
         let length = MORE_PIECES | FRAME_BYTES_MAX as u32;
         buffer.put_slice(&checksum::frame_prefix(length, []));
-        let read = next_frame(&mut buffer, &mut pieces);
+        let read = next_frame(&mut buffer, &mut pieces, true);
         assert_matches!(read, Err(LinkError::NotANode));
     }
 }

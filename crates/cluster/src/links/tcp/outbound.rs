@@ -95,6 +95,7 @@ async fn write_link(
     }
     let (mut read, mut write) = tokio::io::split(path.into_stream());
     let version = peer.version();
+    let has_crc = !version.is_some_and(|version| config.offer().starts_tls(version));
     let echo = async {
         let mut byte = [0; 1];
         let mut is_ignored = false;
@@ -135,7 +136,7 @@ async fn write_link(
         let mut idle = IdleTimer::new(HEARTBEAT_EVERY);
         loop {
             let arrived = peer.frame_queued.notified();
-            let round_bytes = peer.take(&mut out);
+            let round_bytes = peer.take(&mut out, has_crc);
             if out.is_empty() {
                 let idle_since = Instant::now();
                 if idle.limit(idle_since, arrived).await.is_some() && !peer.is_closed() {
