@@ -6,11 +6,13 @@ use std::time::Duration;
 use broker_core::audit::Actor;
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::metadata::MetadataChange;
+use broker_core::queue::QueueCounts;
 use broker_core::{Refusal, Timestamp, VhostName};
 use tokio::task::JoinHandle;
 
 use super::dead_letter_files::FilePublisher;
 use super::node::Node;
+use crate::queue::Queue;
 use crate::stats::audit_scope::AuditScope;
 
 /// The delay before a creation that has failed is tried again.
@@ -66,16 +68,29 @@ impl Node {
 
     /// Measures the room for dead letters, and acts on it.
     pub(crate) fn tick_dead_letter_room(&self, now: Timestamp) {
-        self.engine.tick_dead_letter_room(now, |queue| {
-            let local = queue.with_state_unloaded(|state| state.machine.counts());
-            let local = local.unwrap_or_default();
-            // A local replica is more recent than the leader's report, but there may be none.
-            let replication = self.replication.as_ref();
-            let replication = replication.filter(|_| self.context().is_remote(queue));
-            match replication.and_then(|own| own.stats_from_leader(queue)) {
-                Some((reported, ..)) if reported.messages() > local.messages() => reported,
-                _ => local,
-            }
-        });
+        let counts_of = |queue: &Queue| self.current_counts(queue);
+        let has_replica = |queue: &Queue| self.has_current_copy(queue);
+        self.engine
+            .tick_dead_letter_room(now, counts_of, has_replica);
+    }
+
+    /// A former member of a replica group keeps a copy that no longer changes.
+    fn has_current_copy(&self, queue: &Queue) -> bool {
+        !self.context().is_remote(queue) || self.has_local_replica(queue)
+    }
+
+    /// Returns the counts of a queue, wherever it is led.
+    fn current_counts(&self, queue: &Queue) -> QueueCounts {
+        let local = queue.with_state_unloaded(|state| state.machine.counts());
+        let local = local
+            .filter(|_| self.has_current_copy(queue))
+            .unwrap_or_default();
+        // A local replica is more recent than the leader's report, unless it is catching up.
+        let replication = self.replication.as_ref();
+        let replication = replication.filter(|_| self.context().is_remote(queue));
+        match replication.and_then(|own| own.stats_from_leader(queue)) {
+            Some((reported, ..)) if reported.messages() > local.messages() => reported,
+            _ => local,
+        }
     }
 }

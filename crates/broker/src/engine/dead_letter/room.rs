@@ -16,11 +16,13 @@ use crate::queue::dead_letter::room::MeasuredQueue;
 use crate::stats::incidents::DeadLetterFailure;
 
 impl Engine {
-    /// Does the periodic work. `counts_of` returns the counts of a queue, wherever it is led.
+    /// Does the periodic work. `counts_of` returns the counts of a queue, wherever it is led, and
+    /// `has_replica` whether this node's copy of it is kept up to date.
     pub(crate) fn tick_dead_letter_room(
         self: &Arc<Self>,
         now: Timestamp,
         counts_of: impl Fn(&Queue) -> QueueCounts,
+        has_replica: impl Fn(&Queue) -> bool,
     ) {
         let ids = Vec::from_iter(self.metadata.read().default_dead_letter_queues());
         let queues = ids.into_iter().filter_map(|id| self.context.queue(id));
@@ -30,7 +32,8 @@ impl Engine {
         let room = &self.context.dead_letter_room;
         let (mut measured, mut demands) = (BTreeMap::new(), Vec::new());
         for (bytes, queue) in sizes {
-            let new = self.measure(bytes, in_use + u64::from(bytes == 0), total_bytes - bytes);
+            let mut new = self.measure(bytes, in_use + u64::from(bytes == 0), total_bytes - bytes);
+            new.has_replica = has_replica(&queue);
             let demand_bytes = match room.measured(&queue.vhost) {
                 _ if self.disk_space.is_alarm_near() => u64::MAX,
                 Some(old) => new.others_bytes.saturating_sub(old.others_bytes),
@@ -45,7 +48,7 @@ impl Engine {
         }
         let files_max = self.context.flow.options.parked_disk_max_bytes;
         room.set_measured(measured, self.dead_letter_files.bytes() > files_max);
-        let blocked = self.check_backlogs(now, counts_of);
+        let blocked = self.check_backlogs(now, counts_of, has_replica);
         for (queue, _, demand_bytes) in &mut demands {
             // After its space has shrunk, those that give way can fill it, and nothing arrives.
             if blocked.contains(&queue.vhost) {
@@ -65,6 +68,7 @@ impl Engine {
             space,
             bytes,
             others_bytes,
+            has_replica: false,
         }
     }
 
@@ -73,6 +77,7 @@ impl Engine {
         &self,
         now: Timestamp,
         counts_of: impl Fn(&Queue) -> QueueCounts,
+        has_replica: impl Fn(&Queue) -> bool,
     ) -> BTreeSet<VhostName> {
         let room = &self.context.dead_letter_room;
         let mut blocked = BTreeSet::new();
@@ -85,12 +90,10 @@ impl Engine {
             let full = room.measured(&queue.vhost).filter(MeasuredQueue::is_full);
             let full_at_bytes = full.map(|full| full.space.bytes_max);
             let pending = (counts.dead_lettering, counts.dead_lettering_bytes);
-            let exhausted = queue.with_state_unloaded(|state| {
-                let has_copy = state.machine.counts().messages() > 0;
-                has_copy.then(|| state.machine.exhausted_dead_letters())
-            });
+            let exhausted =
+                queue.with_state_unloaded(|state| state.machine.exhausted_dead_letters());
             // The leader's statistics do not tell the reasons apart.
-            let exhausted = exhausted.flatten().unwrap_or(pending);
+            let exhausted = exhausted.filter(|_| has_replica(&queue)).unwrap_or(pending);
             let settings = self.settings_of(&queue);
             let block = backlog.update(now, &settings, pending, exhausted, full_at_bytes);
             // The publishers of a delayed exchange have not asked for at-least-once.
@@ -128,11 +131,11 @@ impl Engine {
         let measured = self.context.dead_letter_room.measured(&queue.vhost);
         let mut room = measured.unwrap_or_else(|| self.measure(0, 1, 0));
         let local_bytes = queue.counts().bytes();
-        room.bytes = if self.context.leads(queue.driver) {
-            local_bytes
-        } else {
-            local_bytes.max(room.bytes)
-        };
+        if self.context.leads(queue.driver) {
+            room.bytes = local_bytes;
+        } else if room.has_replica {
+            room.bytes = room.bytes.max(local_bytes);
+        }
         Some(room)
     }
 

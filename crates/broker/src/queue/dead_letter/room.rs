@@ -14,6 +14,8 @@ pub(crate) struct MeasuredQueue {
     pub(crate) bytes: u64,
     /// The size of those of all other vhosts.
     pub(crate) others_bytes: u64,
+    /// Whether this node's copy of the queue is kept up to date.
+    pub(crate) has_replica: bool,
 }
 
 impl MeasuredQueue {
