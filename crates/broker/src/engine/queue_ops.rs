@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker_core::channel::PublishOutcome;
 use broker_core::metadata::{GroupId, QueueId};
 use broker_core::queue::{ArrivalRules, ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
 use broker_core::settings::QueueSettings;
@@ -132,7 +133,7 @@ impl Engine {
             context
                 .groups
                 .stage_barrier(group, &context.write_backlog, waiter);
-            if synced.await.is_err() || context.failure.has_failed() {
+            if synced.await != Ok(PublishOutcome::Stored) || context.failure.has_failed() {
                 return None;
             }
         }

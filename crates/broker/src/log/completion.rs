@@ -56,21 +56,21 @@ pub(crate) trait PeerReceipt: Send + Sync {
     fn record_loss(&self, _position: u32) {}
 }
 
-/// Tells a task that its batch has an outcome.
-struct CommitWaiter(Mutex<Option<oneshot::Sender<()>>>);
+/// Tells a task the outcome of its batch.
+struct CommitWaiter(Mutex<Option<oneshot::Sender<PublishOutcome>>>);
 
 impl PeerReceipt for CommitWaiter {
-    fn complete(&self, _position: u32, _outcome: PublishOutcome) {
+    fn complete(&self, _position: u32, outcome: PublishOutcome) {
         if let Some(sender) = self.0.lock().take() {
             // The node may be stopping.
-            let _ = sender.send(());
+            let _ = sender.send(outcome);
         }
     }
 }
 
 impl Completion {
-    /// Returns a completion, and a future that ends when it has an outcome.
-    pub(crate) fn waiter() -> (Self, oneshot::Receiver<()>) {
+    /// Returns a completion, and a future of its outcome.
+    pub(crate) fn waiter() -> (Self, oneshot::Receiver<PublishOutcome>) {
         let (sender, outcome) = oneshot::channel();
         let waiter = CommitWaiter(Mutex::new(Some(sender)));
         (Self::Peer(Arc::new(waiter), 0), outcome)
