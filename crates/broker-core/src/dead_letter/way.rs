@@ -48,7 +48,7 @@ pub enum DeadLetterCause {
     Died(DeathReason),
     /// A length limit has removed it, and its queue has too many pending dead letters already.
     Flood,
-    /// It has left its queue in a flood, and no target has taken it.
+    /// It has left its queue in a flood, or `reject-publish-dlx` has refused it, and no target has taken it.
     UntakenFlood,
     /// It is a pending dead letter, which the queue may have kept under other settings.
     Pending(DeathReason),

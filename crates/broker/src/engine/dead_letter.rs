@@ -60,7 +60,7 @@ use broker_core::dead_letter::{
 };
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
-use broker_core::settings::{DeliveryLimitCycles, Overflow, QueueSettings};
+use broker_core::settings::{DeliveryLimitCycles, QueueSettings};
 
 use super::route::Route;
 use super::{Engine, delayed};
@@ -177,13 +177,14 @@ fn routed_attempt_of(job: &DeadLetterJob, has_fixed_key: bool) -> DeadLetterAtte
     attempt
 }
 
-/// Returns whether this dead letter has left its queue in a flood, and is kept if no target takes it.
-fn is_kept_from_flood(job: &DeadLetterJob, settings: &QueueSettings) -> bool {
+/// Returns whether this dead letter is in no queue, because of a flood or of `reject-publish-dlx`, and is
+/// kept if no target takes it.
+fn is_kept_if_untaken(job: &DeadLetterJob, settings: &QueueSettings) -> bool {
     job.way == DeadLetterWay::PublishOnce
         && job.reason == DeathReason::MaxLength
-        // A message that the queue has refused was never accepted.
-        && settings.overflow != Overflow::RejectPublishDlx
-        && DeadLetterRules::of(settings).way(DeadLetterCause::UntakenFlood).is_kept()
+        && DeadLetterRules::of(settings)
+            .way(DeadLetterCause::UntakenFlood)
+            .is_kept()
 }
 
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
@@ -219,7 +220,7 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
         _ => DeathStrategy::AtMostOnce,
     };
     match job.way {
-        _ if is_kept_from_flood(job, &settings) => {
+        _ if is_kept_if_untaken(job, &settings) => {
             engine.send_to_default_queue(queue, job, attempt, (strategy, if_dropped));
         }
         DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
@@ -364,7 +365,7 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     let spare = job
         .loaded
         .as_ref()
-        .filter(|_| is_kept_from_flood(job, &record.settings));
+        .filter(|_| is_kept_if_untaken(job, &record.settings));
     let spare = spare.map(|loaded| SpareCopy {
         loaded: loaded.clone(),
         delivery_count: job.delivery_count,
