@@ -6,6 +6,7 @@ mod argument_changes;
 mod bindings;
 mod classic_timeouts;
 mod consequences;
+mod default_queue_expiry;
 mod exchanges;
 mod link_passwords;
 mod policies;

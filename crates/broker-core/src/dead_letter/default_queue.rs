@@ -92,8 +92,6 @@ impl DefaultQueueSpace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{ChannelId, Entry, EntryId, QueueMachine};
-    use crate::time::Timestamp;
 
     #[test]
     fn a_queue_may_take_what_the_others_leave_or_an_equal_share() {
@@ -109,26 +107,6 @@ mod tests {
         assert_eq!(sizes(limits, 1, 0), (4_000, 2_000));
         limits.max_bytes = 100;
         assert_eq!(sizes(limits, 1, 0), (100, 50));
-    }
-
-    #[test]
-    fn a_stored_expiry_counts_only_while_there_is_an_age_limit() {
-        for (max_age_ms, kept) in [(DefaultQueueLimits::UNSET, true), (10, false)] {
-            let limits = DefaultQueueLimits {
-                max_age_ms,
-                ..DefaultQueueLimits::default()
-            };
-            let settings = limits.queue_settings(&QuorumDefaults::default());
-            let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, Timestamp(1));
-            let mut entry = Entry::new(EntryId(1), 1_u64, 1);
-            entry.expires_at = Some(Timestamp(50));
-            assert!(queue.restore(entry));
-            assert_eq!(queue.next_deadline().is_none(), kept);
-            let (later, mut out) = (Timestamp(1_000_000), Vec::new());
-            queue.on_deadline(later, &mut out);
-            let fetched = queue.get(later, ChannelId(1), false, &mut out);
-            assert_eq!(fetched.ok().flatten().is_some(), kept);
-        }
     }
 
     #[test]
