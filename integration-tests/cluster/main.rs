@@ -27,6 +27,7 @@ mod fairness;
 mod faults;
 mod federation;
 mod file_revisions;
+mod first_time;
 mod flow_control;
 mod forget;
 mod group_count;
