@@ -444,3 +444,26 @@ impl DeadLetterRouting<'_> {
         cycle
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::deleted_target::{EXCHANGE, assert_routes_are_whole};
+    use crate::engine::testing::transient_queue;
+
+    #[test]
+    fn a_target_that_is_deleted_meanwhile_stays_in_the_route_of_a_dead_letter() {
+        let (headers, exchange) = (Table::default(), ExchangeName::new(EXCHANGE));
+        let routing = DeadLetterRouting {
+            routing_key: b"",
+            keys_replaced: false,
+            headers: &headers,
+            seed: 0,
+        };
+        assert_routes_are_whole(|engine| {
+            let source = engine.new_queue(&transient_queue());
+            let route = routing.route(engine, &source, &exchange);
+            route.map_or(0, |route| route.queue_count())
+        });
+    }
+}

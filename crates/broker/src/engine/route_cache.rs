@@ -206,3 +206,19 @@ impl RouteCache {
         keys.insert(routing_key.into(), route.clone());
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::deleted_target::{EXCHANGE, assert_routes_are_whole};
+
+    #[test]
+    fn a_target_that_is_deleted_meanwhile_stays_in_the_route_of_a_publish() {
+        let vhost = VhostName::new("/");
+        assert_routes_are_whole(|engine| {
+            let (mut cache, properties) = (RouteCache::default(), Properties::trusted(&[0, 0]));
+            let route = cache.route(engine, &vhost, EXCHANGE, b"", properties);
+            route.expect("the exchange exists").queue_count()
+        });
+    }
+}

@@ -1,5 +1,7 @@
 //! Fixtures for the unit tests of `engine` and of the layers above it.
 
+pub(crate) mod deleted_target;
+
 use std::path::Path;
 use std::sync::Arc;
 
