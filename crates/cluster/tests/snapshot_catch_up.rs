@@ -331,6 +331,23 @@ async fn without_disk_space_the_entries_wait_in_memory() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn entries_that_waited_in_memory_are_purged_without_further_load() {
+    const UNCOVERED_BYTES: u64 = UNCOVERED_ENTRIES * LARGE_BATCH_BYTES as u64;
+    let group = Group::with_third_behind(0).await;
+    let log_bytes = || group.members[0].log_bytes();
+    group.set_third(Third::Up);
+    let is_kept = || log_bytes() > 4 * UNCOVERED_BYTES;
+    group
+        .load_until("entries are kept", (LARGE_BATCH_BYTES, 15), is_kept)
+        .await;
+    // The load ends during the snapshot, as it does when the log raises a memory alarm.
+    sleep(Duration::from_secs(15)).await;
+    assert_eq!(group.applied_index(2), group.applied_index(0));
+    assert_eq!(group.members[2].machine().installed.lock().len(), 1);
+    assert!(log_bytes() < 2 * UNCOVERED_BYTES, "{}", log_bytes());
+}
+
+#[tokio::test(start_paused = true)]
 async fn entries_kept_for_a_stalled_member_are_purged_and_it_catches_up_later() {
     let group = Group::with_third_behind(u64::MAX).await;
     group.hang((SMALL_BATCH_BYTES, 90)).await;

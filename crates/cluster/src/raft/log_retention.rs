@@ -42,6 +42,8 @@ struct RetentionState {
     members: BTreeMap<NodeId, CatchUp>,
     /// The machine index up to which the log could be purged.
     covered: u64,
+    /// The machine index up to which a purge has been put off for these members.
+    postponed: u64,
     /// The machine index up to which this node has dropped entries as the leader.
     dropped: u64,
 }
@@ -101,6 +103,7 @@ impl LogRetention {
         let covered = flushed.min(replica.applied_index());
         self.0.lock().covered = covered;
         if self.is_needed() && self.keep_entries(replica, machine, covered) {
+            self.0.lock().postponed = covered;
             return;
         }
         if let Some(acknowledged) = acknowledged_by_all(replica) {
@@ -148,9 +151,18 @@ impl LogRetention {
         gives_up
     }
 
-    /// Frees the overflow file once no member needs it. An idle group is not compacted again.
-    pub(super) fn release_overflow(&self, replica: &Replica) {
-        if replica.log.overflow_bytes() > 0 && !self.is_needed() {
+    /// Purges the covered entries that are still in memory or in the overflow file, once no member needs
+    /// them. Their purge was put off, or openraft has ignored it because it came during another.
+    ///
+    /// An idle group is not compacted again, and the memory alarm that its log raises would keep it idle.
+    pub(super) fn finish_purge(&self, replica: &Replica) {
+        let postponed = self.0.lock().postponed;
+        let covered = postponed.max(replica.covered.load(Ordering::Acquire));
+        let is_in_memory = covered
+            .checked_sub(1)
+            .is_some_and(|last| replica.log.log_id(last).is_some());
+        if (is_in_memory || replica.log.overflow_bytes() > 0) && !self.is_needed() {
+            replica.covered.fetch_max(covered, Ordering::AcqRel);
             purge_log(replica);
         }
     }

@@ -137,7 +137,7 @@ async fn watch_leader<M: SnapshotMachine>(group: Weak<GroupState<M>>, raft: Raft
             shared.member_changes.set_members(members);
         }
         shared.pacing.set_round_trip(shared.replica.round_trip());
-        shared.retention.release_overflow(&shared.replica);
+        shared.retention.finish_purge(&shared.replica);
         if verified_at.elapsed() >= STALL_TIME {
             shared.verify_stalled_batches(applied);
             (verified_at, applied) = (Instant::now(), shared.replica.applied_index());
