@@ -13,7 +13,7 @@ pub enum DeadLetterWay {
     /// It is removed.
     Drop,
     /// It leaves its queue and is published once. If no target takes it, it is dropped, unless it is an
-    /// [`DeadLetterCause::UntakenFlood`].
+    /// [`DeadLetterCause::Untaken`].
     PublishOnce,
     /// If no target takes it, it goes to the default dead-letter queue, where it gives way to others.
     /// If a target could not be reached, it is treated like `Keep`.
@@ -49,7 +49,7 @@ pub enum DeadLetterCause {
     /// A length limit has removed it, and its queue has too many pending dead letters already.
     Flood,
     /// It has left its queue in a flood, or `reject-publish-dlx` has refused it, and no target has taken it.
-    UntakenFlood,
+    Untaken,
     /// It is a pending dead letter, which the queue may have kept under other settings.
     Pending(DeathReason),
     /// It is a pending dead letter of a queue that is deleted.
@@ -103,19 +103,17 @@ impl DeadLetterRules {
     /// Returns the way of a message.
     pub fn way(self, cause: DeadLetterCause) -> DeadLetterWay {
         use DeadLetterCause::{
-            Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, UntakenFlood,
+            Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, Untaken,
         };
         use DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
         use DeathReason::DeliveryLimit;
 
         let keeps_unrouted = self.uses_default_queue && !self.is_ephemeral;
         match cause {
-            Died(_) | Flood | UntakenFlood | Pending(_) if self.is_at_least_once => {
-                KeepUntilConfirmed
-            }
+            Died(_) | Flood | Untaken | Pending(_) if self.is_at_least_once => KeepUntilConfirmed,
 
             Died(DeliveryLimit) | GivenUp | Diverged if self.uses_default_queue => Keep,
-            Died(_) | UntakenFlood if self.has_exchange && keeps_unrouted => KeepWhileRoom,
+            Died(_) | Untaken if self.has_exchange && keeps_unrouted => KeepWhileRoom,
             Died(_) | Flood if self.has_exchange => PublishOnce,
 
             Pending(DeliveryLimit) => Keep,
@@ -125,8 +123,9 @@ impl DeadLetterRules {
             SourceDeleted(DeliveryLimit) if self.uses_default_queue => Keep,
             SourceDeleted(_) | DueWithoutRoute if keeps_unrouted => KeepWhileRoom,
 
-            Died(_) | Flood | UntakenFlood | SourceDeleted(_) | DueWithoutRoute | GivenUp
-            | Diverged => Drop,
+            Died(_) | Flood | Untaken | SourceDeleted(_) | DueWithoutRoute | GivenUp | Diverged => {
+                Drop
+            }
         }
     }
 }
@@ -134,7 +133,7 @@ impl DeadLetterRules {
 #[cfg(test)]
 mod tests {
     use super::DeadLetterCause::{
-        Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, UntakenFlood,
+        Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, Untaken,
     };
     use super::DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
     use super::DeathReason::{DeliveryLimit, Expired, MaxLength, Rejected};
@@ -176,7 +175,7 @@ mod tests {
             (Died(MaxLength), [Drop, room, all, once, once]),
             (Died(DeliveryLimit), [Keep, Keep, all, Keep, once]),
             (Flood, [Drop, once, all, once, once]),
-            (UntakenFlood, [Drop, room, all, Drop, Drop]),
+            (Untaken, [Drop, room, all, Drop, Drop]),
             (Pending(Expired), [room, room, all, room, room]),
             (Pending(DeliveryLimit), [Keep, Keep, all, Keep, Keep]),
             (SourceDeleted(Expired), [room, room, Keep, Drop, Drop]),
@@ -195,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_stronger_setting_never_keeps_less() {
-        let mut causes = vec![Flood, UntakenFlood, DueWithoutRoute, GivenUp, Diverged];
+        let mut causes = vec![Flood, Untaken, DueWithoutRoute, GivenUp, Diverged];
         for reason in [Rejected, Expired, MaxLength, DeliveryLimit] {
             causes.extend([Died(reason), Pending(reason), SourceDeleted(reason)]);
         }

@@ -183,7 +183,7 @@ fn is_kept_if_untaken(job: &DeadLetterJob, settings: &QueueSettings) -> bool {
     job.way == DeadLetterWay::PublishOnce
         && job.reason == DeathReason::MaxLength
         && DeadLetterRules::of(settings)
-            .way(DeadLetterCause::UntakenFlood)
+            .way(DeadLetterCause::Untaken)
             .is_kept()
 }
 
