@@ -107,7 +107,7 @@ pub trait Transport: Send + Sync {
     }
     /// Returns whether the node, at the last handshake, ran the previous release. That accepts a release
     /// which this one refuses, and can pass a log on to a node of that release.
-    fn accepts_older_releases(&self, to: NodeId) -> bool {
+    fn runs_previous_release(&self, to: NodeId) -> bool {
         let _ = to;
         false
     }
@@ -386,10 +386,10 @@ impl Links {
             .is_some_and(|transport| transport.is_stale())
     }
 
-    /// See [`Transport::accepts_older_releases`].
-    pub fn accepts_older_releases(&self, node: NodeId) -> bool {
+    /// See [`Transport::runs_previous_release`].
+    pub fn runs_previous_release(&self, node: NodeId) -> bool {
         let transport = self.transport.get();
-        transport.is_some_and(|transport| transport.accepts_older_releases(node))
+        transport.is_some_and(|transport| transport.runs_previous_release(node))
     }
 
     /// Sends a request to join the cluster to every reachable node.

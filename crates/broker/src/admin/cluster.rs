@@ -133,7 +133,7 @@ impl Broker {
     pub fn has_encrypted_links(&self) -> bool {
         self.node().replication.as_ref().is_some_and(|replication| {
             let local = &replication.local;
-            let is_plain = |node: &NodeId| local.links.accepts_older_releases(*node);
+            let is_plain = |node: &NodeId| local.links.runs_previous_release(*node);
             local.options.network.is_encrypted() || !local.other_nodes().iter().any(is_plain)
         })
     }

@@ -189,7 +189,7 @@ impl Transport for TcpTransport {
         self.config.identity.starts().is_stale()
     }
 
-    fn accepts_older_releases(&self, to: NodeId) -> bool {
+    fn runs_previous_release(&self, to: NodeId) -> bool {
         let version = self.peers.get(to).and_then(|peer| peer.version());
         version.is_some_and(|version| version < VERSIONS.max)
     }

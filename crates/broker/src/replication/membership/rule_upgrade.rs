@@ -106,7 +106,7 @@ impl Membership {
     /// Returns a node that ran release 0.5.0 when it last linked with this one.
     fn node_of_previous_release(&self) -> Option<NodeId> {
         let mut others = self.local.other_nodes().into_iter();
-        others.find(|node| self.local.links.accepts_older_releases(*node))
+        others.find(|node| self.local.links.runs_previous_release(*node))
     }
 }
 
