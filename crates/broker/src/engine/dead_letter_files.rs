@@ -5,12 +5,12 @@
 //! off.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp::Properties;
-use broker_core::QueueName;
 use broker_core::dead_letter::{self, DeadLetterWay, Death};
+use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -18,7 +18,7 @@ use crate::base::clock;
 use crate::base::data_dir::DataDir;
 use crate::base::wait::until;
 use crate::format::batch::{self, Blob, NewMessage};
-use crate::format::dead_letter_file;
+use crate::format::dead_letter_file::{self, DeadLetterWriter};
 
 /// What a node knows about its files.
 #[derive(Default)]
@@ -49,13 +49,17 @@ impl DeadLetterFiles {
     pub(super) fn write(
         &self,
         dir: &DataDir,
+        vhost: &VhostName,
+        queue: &QueueName,
         bytes: u64,
-        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+        fill: impl FnOnce(&mut DeadLetterWriter<'_>) -> io::Result<()>,
     ) -> io::Result<()> {
         let _writing = self.writing.lock();
         let name = dead_letter_file::new_name(clock::now());
         self.sizes.lock().insert(name.clone(), bytes);
-        let written = dir.write_with(&name, fill);
+        let written = dir.write_with(&name, |out| {
+            dead_letter_file::write_file(out, vhost, queue, fill)
+        });
         self.has_new_files.store(true, Ordering::Release);
         written.map_err(|error| {
             self.remove(&name);

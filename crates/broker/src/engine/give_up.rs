@@ -10,7 +10,7 @@
 //! or the file cannot be written.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 
 use broker_core::channel::PublishOutcome;
@@ -30,7 +30,7 @@ use crate::base::wait::until;
 use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::plain_publishes::lost_while_unreachable;
 use crate::format::batch::Blob;
-use crate::format::dead_letter_file;
+use crate::format::dead_letter_file::DeadLetterWriter;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::admission::commit_turn::TurnState;
@@ -179,7 +179,9 @@ impl Engine {
         }
         let messages = batch.iter().flat_map(|given_up| &given_up.messages);
         let bytes = messages.map(|(message, ..)| message.len).sum();
-        let written = files.write(dir, bytes, |out| self.write_messages(vhost, batch, out));
+        let written = files.write(dir, vhost, &batch[0].queue.name, bytes, |out| {
+            write_messages(batch, out)
+        });
         if let Err(error) = &written {
             tracing::error!(%error,
                 "failed to write publishes without confirms that go to {DEFAULT_DEAD_LETTER_QUEUE}; \
@@ -187,26 +189,6 @@ impl Engine {
         }
         self.context.activity.record();
         written.is_ok()
-    }
-
-    fn write_messages(
-        &self,
-        vhost: &VhostName,
-        batch: &[GivenUp],
-        out: &mut dyn Write,
-    ) -> io::Result<()> {
-        dead_letter_file::write_header(out, vhost, &batch[0].queue.name)?;
-        let mut encoded = Vec::new();
-        for given_up in batch {
-            for (message, ..) in &given_up.messages {
-                let bytes = message.read()?;
-                let blob = Blob::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
-                let (queue, reason) = (&given_up.queue.name, given_up.reason.name());
-                encode_dead_letter(queue, &blob, reason, &mut encoded);
-                dead_letter_file::write_record(out, &encoded)?;
-            }
-        }
-        dead_letter_file::write_end(out)
     }
 
     /// Counts the messages, and reports their outcomes.
@@ -279,4 +261,18 @@ impl Engine {
         }
         self.wait_for_given_up().await;
     }
+}
+
+fn write_messages(batch: &[GivenUp], out: &mut DeadLetterWriter<'_>) -> io::Result<()> {
+    let mut encoded = Vec::new();
+    for given_up in batch {
+        for (message, ..) in &given_up.messages {
+            let bytes = message.read()?;
+            let blob = Blob::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
+            let (queue, reason) = (&given_up.queue.name, given_up.reason.name());
+            encode_dead_letter(queue, &blob, reason, &mut encoded);
+            out.add(&encoded)?;
+        }
+    }
+    Ok(())
 }

@@ -13,7 +13,7 @@
 //! The file is synced before the queue's store is dropped, and before a checkpoint can include the
 //! deletion. After a crash, either the file exists or the deletion is applied again.
 
-use std::io::{self, Write};
+use std::io;
 use std::ops::RangeInclusive;
 
 use broker_core::dead_letter::{DEFAULT_DEAD_LETTER_QUEUE, GiveUpReason};
@@ -26,7 +26,7 @@ use super::Engine;
 use super::dead_letter_files::encode_dead_letter;
 use crate::base::error::OpenError;
 use crate::base::offload;
-use crate::format::dead_letter_file;
+use crate::format::dead_letter_file::DeadLetterWriter;
 use crate::format::ids::first_id_after;
 use crate::log::LOCAL_GROUP;
 use crate::metadata::MetadataStore;
@@ -150,9 +150,13 @@ impl Engine {
         }
         let mut outcomes = Outcomes::default();
         let written = offload::in_place(offload::MANY_MESSAGES, || {
-            (self.dead_letter_files).write(&self.context.data_dir, 0, |out| {
-                self.write_dead_letters(queue, first..=last, out, &mut outcomes)
-            })
+            (self.dead_letter_files).write(
+                &self.context.data_dir,
+                &queue.vhost,
+                &queue.name,
+                0,
+                |out| self.write_dead_letters(queue, first..=last, out, &mut outcomes),
+            )
         });
         match written {
             Ok(()) => self.report_saved(queue, &outcomes),
@@ -169,10 +173,9 @@ impl Engine {
         &self,
         queue: &Queue,
         ids: RangeInclusive<EntryId>,
-        out: &mut dyn Write,
+        out: &mut DeadLetterWriter<'_>,
         outcomes: &mut Outcomes,
     ) -> io::Result<()> {
-        dead_letter_file::write_header(out, &queue.vhost, &queue.name)?;
         let (mut next, mut encoded) = (*ids.start(), Vec::new());
         while let Some((id, loaded)) = queue.load_first_from(&self.context, next)
             && ids.contains(&id)
@@ -187,7 +190,7 @@ impl Engine {
                         GiveUpReason::QueueDeleted.name(),
                         &mut encoded,
                     );
-                    dead_letter_file::write_record(out, &encoded)?;
+                    out.add(&encoded)?;
                     RemovalReason::DefaultDeadLetterQueue
                 }
             };
@@ -196,7 +199,7 @@ impl Engine {
                 outcomes.observed.push((id, reason));
             }
         }
-        dead_letter_file::write_end(out)
+        Ok(())
     }
 
     fn report_saved(&self, queue: &Queue, outcomes: &Outcomes) {
@@ -235,7 +238,7 @@ mod tests {
     use crate::engine::testing;
     use crate::engine::transient::TransientBatch;
     use crate::format::batch::{Blob, EntryMeta, NewMessage};
-    use crate::format::dead_letter_file::DeadLetterReader;
+    use crate::format::dead_letter_file::{self, DeadLetterReader};
     use crate::log::completion::Completion;
 
     fn add_queue(engine: &Engine) -> Arc<Queue> {

@@ -25,28 +25,38 @@ pub(crate) fn is_name(name: &str) -> bool {
     digits.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 
-pub(crate) fn write_header(
+/// Takes the messages of a file that [`write_file`] is writing.
+pub(crate) struct DeadLetterWriter<'a>(&'a mut dyn Write);
+
+impl DeadLetterWriter<'_> {
+    /// Appends the blob of a message.
+    pub(crate) fn add(&mut self, blob: &[u8]) -> io::Result<()> {
+        write_record(self.0, blob)
+    }
+}
+
+/// Writes a whole file with the messages that `fill` adds. `queue` is the queue that they were in.
+pub(crate) fn write_file(
     out: &mut dyn Write,
     vhost: &VhostName,
     queue: &QueueName,
+    fill: impl FnOnce(&mut DeadLetterWriter<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     out.write_all(&MAGIC)?;
     out.write_all(&VERSION.to_le_bytes())?;
     write_record(out, vhost.as_str().as_bytes())?;
-    write_record(out, queue.as_str().as_bytes())
+    write_record(out, queue.as_str().as_bytes())?;
+    fill(&mut DeadLetterWriter(&mut *out))?;
+    // Without this end mark, a file counts as truncated.
+    write_record(out, &[])
 }
 
 /// Writes a name or the blob of a message.
-pub(crate) fn write_record(out: &mut dyn Write, payload: &[u8]) -> io::Result<()> {
+fn write_record(out: &mut dyn Write, payload: &[u8]) -> io::Result<()> {
     let len = u32::try_from(payload.len()).map_err(io::Error::other)?;
     out.write_all(&len.to_le_bytes())?;
     out.write_all(&checksum(len, payload).to_le_bytes())?;
     out.write_all(payload)
-}
-
-/// Writes the end mark, without which a file counts as truncated.
-pub(crate) fn write_end(out: &mut dyn Write) -> io::Result<()> {
-    write_record(out, &[])
 }
 
 fn checksum(len: u32, payload: &[u8]) -> u32 {
@@ -128,10 +138,12 @@ mod tests {
 
     fn file() -> Vec<u8> {
         let mut bytes = Vec::new();
-        write_header(&mut bytes, &VhostName::new("/"), &QueueName::new("q")).unwrap();
-        write_record(&mut bytes, b"first").unwrap();
-        write_record(&mut bytes, b"second").unwrap();
-        write_end(&mut bytes).unwrap();
+        let (vhost, queue) = (VhostName::new("/"), QueueName::new("q"));
+        let written = write_file(&mut bytes, &vhost, &queue, |out| {
+            out.add(b"first")?;
+            out.add(b"second")
+        });
+        written.unwrap();
         bytes
     }
 

@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::base::{clock, offload};
 use crate::engine::Engine;
 use crate::engine::dead_letter_files::encode_dead_letter_for;
-use crate::format::dead_letter_file;
 use crate::log::completion::DeadLetterAttempt;
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait;
@@ -133,13 +132,13 @@ impl Engine {
             return false;
         }
         let written = offload::blocking(|| {
-            (self.dead_letter_files).write(&self.context.data_dir, 0, |out| {
-                dead_letter_file::write_header(out, &queue.vhost, &queue.name)?;
-                for blob in &batch.blobs {
-                    dead_letter_file::write_record(out, blob)?;
-                }
-                dead_letter_file::write_end(out)
-            })
+            (self.dead_letter_files).write(
+                &self.context.data_dir,
+                &queue.vhost,
+                &queue.name,
+                0,
+                |out| batch.blobs.iter().try_for_each(|blob| out.add(blob)),
+            )
         });
         self.context.activity.record();
         if let Err(error) = written {

@@ -7,7 +7,7 @@
 //! A node that was away has the only copies. As in `unleased`, a crash or a failed write makes it apply the
 //! deletion again.
 
-use std::io::{self, Write};
+use std::io;
 
 use broker_core::dead_letter::{
     DEFAULT_DEAD_LETTER_QUEUE, DeadLetterCause, DeadLetterRules, DeadLetterWay, DeathReason,
@@ -18,7 +18,7 @@ use broker_core::settings::QueueSettings;
 use crate::base::offload;
 use crate::engine::Engine;
 use crate::engine::dead_letter_files::encode_dead_letter_for;
-use crate::format::dead_letter_file;
+use crate::format::dead_letter_file::DeadLetterWriter;
 use crate::queue::observer::QueueEvent;
 use crate::queue::{Queue, QueueDriver};
 
@@ -56,9 +56,13 @@ impl Engine {
         }
         let mut outcomes = Vec::new();
         let written = offload::in_place(offload::MANY_MESSAGES, || {
-            (self.dead_letter_files).write(&self.context.data_dir, 0, |out| {
-                self.write_pending(queue, &pending, out, &mut outcomes)
-            })
+            (self.dead_letter_files).write(
+                &self.context.data_dir,
+                &queue.vhost,
+                &queue.name,
+                0,
+                |out| self.write_pending(queue, &pending, out, &mut outcomes),
+            )
         });
         self.context.activity.record();
         if let Err(error) = written {
@@ -94,10 +98,9 @@ impl Engine {
         &self,
         queue: &Queue,
         pending: &[Pending],
-        out: &mut dyn Write,
+        out: &mut DeadLetterWriter<'_>,
         outcomes: &mut Vec<(EntryId, RemovalReason)>,
     ) -> io::Result<()> {
-        dead_letter_file::write_header(out, &queue.vhost, &queue.name)?;
         let mut encoded = Vec::new();
         for &(id, reason, way) in pending {
             // It may have reached its target meanwhile.
@@ -109,9 +112,9 @@ impl Engine {
                 continue;
             };
             encode_dead_letter_for(way, &queue.name, &blob, reason.name(), &mut encoded);
-            dead_letter_file::write_record(out, &encoded)?;
+            out.add(&encoded)?;
             outcomes.push((id, RemovalReason::DefaultDeadLetterQueue));
         }
-        dead_letter_file::write_end(out)
+        Ok(())
     }
 }

@@ -107,11 +107,9 @@ fn write_dead_letters(dir: &DataDir, queue: &QueueRecord, blobs: &[Vec<u8>]) -> 
         return Ok(());
     }
     dir.write_with(&dead_letter_file::new_name(clock::now()), |out| {
-        dead_letter_file::write_header(out, &queue.vhost, &queue.name)?;
-        blobs
-            .iter()
-            .try_for_each(|blob| dead_letter_file::write_record(out, blob))?;
-        dead_letter_file::write_end(out)
+        dead_letter_file::write_file(out, &queue.vhost, &queue.name, |file| {
+            blobs.iter().try_for_each(|blob| file.add(blob))
+        })
     })
 }
 
