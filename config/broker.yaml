@@ -552,6 +552,10 @@ quorum:
   # the same queue, as in a retry loop. keep: it is enqueued again. drop: it is dropped as a
   # dead-letter cycle, as in RabbitMQ. Scope: shared.
   delivery_limit_cycles: keep
+  # Whether a failure counts towards delivery_limit only if its message is singled out, and a queue
+  # slows down when everything fails. With false, every requeue counts and is delivered again at
+  # once, as in RabbitMQ. Scope: shared.
+  isolate_poison_messages: true
   # The guarantee for dead letters. at-most-once: one that no target takes is not published again.
   # at-least-once: kept by the source queue until every target has confirmed them. Scope: shared.
   dead_letter_strategy: at-most-once
@@ -683,6 +687,7 @@ compatibility:
   # Whether the broker behaves as RabbitMQ 4.3 where an application can notice a difference. With
   # true, these keys of `quorum` get other defaults: consumer_timeout_action cancel,
   # consumer_timeout_in_classic_queues false, delayed_retry_in_classic_queues false,
-  # delivery_limit_counts failures and delivery_limit_cycles drop. A key that any source sets keeps
-  # that value, so leave those five out of a copy of this file. Scope: shared.
+  # delivery_limit_counts failures, delivery_limit_cycles drop and isolate_poison_messages false. A
+  # key that any source sets keeps that value, so leave those six out of a copy of this file.
+  # Scope: shared.
   rabbitmq: false

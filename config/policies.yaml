@@ -63,7 +63,7 @@
 #           # requeued and unacknowledged deliveries
 #           delivery-limit: 5              # quorum queues; negative means unlimited
 #           delivery-limit-counts: returns # or failures
-#           isolate-poison-messages: true  # a crash counts only against the guilty message
+#           isolate-poison-messages: false # count every requeue, also in an outage
 #           delayed-retry-type: failed     # disabled, all, failed, returned
 #           delayed-retry-min: 1s
 #           delayed-retry-max: 1m

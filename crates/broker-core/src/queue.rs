@@ -27,7 +27,8 @@
 //! [`QueueMachine::remove_consumer`] and [`QueueMachine::detach`] manage consumers. The driver
 //! calls [`QueueMachine::on_deadline`] at the time that [`QueueMachine::next_deadline`] returns.
 //! Recovery and followers use [`QueueMachine::restore`] and related methods, which apply no rules.
-//! The module `work` describes scheduled messages, deduplication, groups and delivery rates.
+//! The module `work` describes scheduled messages, deduplication, groups and delivery rates, and
+//! `failures` what a quorum queue does when deliveries fail.
 
 mod absent;
 mod arrival_rules;
@@ -44,9 +45,9 @@ mod effect;
 mod enqueue;
 mod entry;
 mod expiry_heap;
+mod failures;
 mod handle;
 mod hold_back;
-mod isolation;
 mod limits;
 mod lost_deliveries;
 mod machine;
@@ -54,6 +55,7 @@ mod message;
 mod ready;
 mod recovery;
 mod removal;
+mod requeue;
 mod requeued;
 mod rules;
 mod settle;
@@ -77,8 +79,8 @@ pub use effect::{
     TimeoutAction,
 };
 pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView, Expiry};
+pub use failures::{FailurePattern, FailureReport};
 pub use handle::{ContentHandle, PackedHandle};
-pub use isolation::IsolationProgress;
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
 pub use source_limit::SourceLimit;

@@ -389,7 +389,11 @@ pub struct QueueSettings {
     /// A poison loop is reported when one consumer returns one message more often than this within
     /// a minute. `None` disables the detection.
     pub poison_loop_returns: Option<u32>,
-    /// Whether a lost consumer counts only against the message that is found to cause that.
+    /// Whether the user has chosen `delivery_limit`, and so expects requeues to reach it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_delivery_limit_set: bool,
+    /// Whether a failure counts only against a message that is singled out, and the queue slows
+    /// down when everything fails.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub isolate_poison_messages: bool,
     /// Whether the removal history also has the acknowledged messages.
@@ -460,6 +464,9 @@ pub struct QuorumDefaults {
     /// Whether a classic queue has delayed retries only if it was declared with them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub classic_queues_ignore_retry: bool,
+    /// Whether [`QueueSettings::isolate_poison_messages`] is off by default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub counts_plainly: bool,
     /// See [`QueueSettings::default_prefetch`]. This also applies to classic queues and streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_prefetch: Option<u16>,
@@ -490,6 +497,7 @@ impl Default for QuorumDefaults {
             default_dead_letter_queue: true,
             classic_queues_ignore_timeout: false,
             classic_queues_ignore_retry: false,
+            counts_plainly: false,
             default_prefetch: None,
             max_prefetch: None,
         }
@@ -517,6 +525,9 @@ impl QueueSettings {
             },
             QueueKind::Quorum => Self {
                 delivery_limit: defaults.delivery_limit,
+                is_delivery_limit_set: (defaults.delivery_limit)
+                    .is_some_and(|limit| limit != DELIVERY_LIMIT_DEFAULT),
+                isolate_poison_messages: !defaults.counts_plainly,
                 consumer_timeout_ms: defaults.consumer_timeout_ms,
                 dead_letter_strategy: defaults.dead_letter_strategy,
                 default_dead_letter_queue: defaults.default_dead_letter_queue,

@@ -268,6 +268,7 @@ pub(crate) fn quorum_defaults(settings: &Settings) -> core::QuorumDefaults {
         },
         default_dead_letter_queue: quorum.default_dead_letter_queue,
         classic_queues_ignore_timeout: !quorum.consumer_timeout_in_classic_queues,
+        counts_plainly: !quorum.isolate_poison_messages,
         classic_queues_ignore_retry: !quorum.delayed_retry_in_classic_queues,
         dead_letter_strategy: match quorum.dead_letter_strategy {
             DeadLetterStrategy::AtMostOnce => core::DeadLetterStrategy::AtMostOnce,

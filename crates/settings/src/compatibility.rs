@@ -19,7 +19,7 @@ pub struct RabbitMqDefault {
     pub difference: &'static str,
 }
 
-const RABBITMQ_DEFAULTS: [RabbitMqDefault; 5] = [
+const RABBITMQ_DEFAULTS: [RabbitMqDefault; 6] = [
     RabbitMqDefault {
         key: "quorum.consumer_timeout_action",
         value: "cancel",
@@ -40,14 +40,20 @@ const RABBITMQ_DEFAULTS: [RabbitMqDefault; 5] = [
         key: "quorum.delivery_limit_counts",
         value: "failures",
         difference: "basic.nack, basic.recover and timeouts count towards the delivery limit of a \
-                     quorum queue, so messages that a handler requeues during an outage, and \
-                     Dramatiq's long delays, are dead-lettered",
+                     quorum queue, so a message that is requeued while others succeed, as \
+                     with Dramatiq's long delays, is dead-lettered",
     },
     RabbitMqDefault {
         key: "quorum.delivery_limit_cycles",
         value: "drop",
         difference: "a message in a retry loop through the delivery limit is enqueued again, \
                      instead of being dropped as a dead-letter cycle",
+    },
+    RabbitMqDefault {
+        key: "quorum.isolate_poison_messages",
+        value: "false",
+        difference: "a message that fails repeatedly waits before its next delivery, and its \
+                     failures do not count while all others fail too",
     },
 ];
 

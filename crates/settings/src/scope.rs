@@ -85,6 +85,7 @@ const SHARED: &[&str] = &[
     "quorum.delivery_limit",
     "quorum.delivery_limit_counts",
     "quorum.delivery_limit_cycles",
+    "quorum.isolate_poison_messages",
     "quorum.dead_letter_strategy",
     "quorum.default_dead_letter_queue",
     "quorum.default_dead_letter_queue_max_size",

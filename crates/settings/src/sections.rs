@@ -449,6 +449,8 @@ pub struct Quorum {
     pub delivery_limit_counts: DeliveryLimitCounts,
     /// What happens to a dead letter that returns to a queue after exceeding its delivery limit.
     pub delivery_limit_cycles: DeliveryLimitCycles,
+    /// Whether a failure counts only against a message that is singled out.
+    pub isolate_poison_messages: bool,
     /// The delivery guarantee for dead letters.
     pub dead_letter_strategy: DeadLetterStrategy,
     /// Whether messages that would otherwise be lost go to `sluicemq.dead-letters`.
@@ -679,6 +681,7 @@ impl Default for Quorum {
             delivery_limit: CountLimit::AtMost(20),
             delivery_limit_counts: DeliveryLimitCounts::Returns,
             delivery_limit_cycles: DeliveryLimitCycles::Keep,
+            isolate_poison_messages: true,
             dead_letter_strategy: DeadLetterStrategy::AtMostOnce,
             default_dead_letter_queue: true,
             default_dead_letter_queue_max_size: SizeLimit::Off,

@@ -50,8 +50,8 @@ pub struct Attempt {
     pub until: Timestamp,
     /// How the delivery ended.
     pub outcome: AttemptOutcome,
-    /// If it ended in a crash of its consumer, and the queue isolates poison messages: how many messages
-    /// may have caused that crash. Otherwise 0.
+    /// If it ended with its channel, and the queue isolates poison messages: how many messages failed
+    /// together. Otherwise 0.
     pub suspects: u32,
 }
 

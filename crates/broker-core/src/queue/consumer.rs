@@ -45,8 +45,6 @@ impl Pause {
     pub(super) const NO_CONSUMER: Pause = Pause(1 << 7);
     /// An operator has paused the queue.
     pub(super) const QUEUE: Pause = Pause(1 << 8);
-    /// The next message would interfere with the search for a poison message.
-    pub(super) const ISOLATION: Pause = Pause(1 << 10);
 
     /// Returns only the reasons that callers may set, without those that the machine sets itself.
     pub(super) fn external(self) -> Pause {
@@ -54,8 +52,7 @@ impl Pause {
             Pause::TIMED_OUT
                 | Pause::INACTIVE
                 | Pause::NO_CONSUMER
-                | Pause::QUEUE
-                | Pause::ISOLATION,
+                | Pause::QUEUE,
         )
     }
 

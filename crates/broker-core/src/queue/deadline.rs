@@ -41,7 +41,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             dead,
             (self.next_timeout != NO_TIMEOUT).then_some(self.next_timeout),
             self.queue_expires_at(),
-            self.isolation.as_ref().and_then(|own| own.next_deadline()),
+            self.next_retry_deadline(),
             self.work.as_ref().and_then(|work| work.next_deadline()),
             self.next_scheduled().map(|(due, _)| due),
         ];
@@ -52,7 +52,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// dispatch.
     pub fn on_deadline(&mut self, now: Timestamp, out: &mut Effects<C>) {
         self.requeue_due_delayed(now);
-        self.review_isolation(now);
+        if self.failures.is_some() {
+            self.release_retries(now);
+        }
         self.requeue_timed_out(now, out);
         self.enforce_limits(now, out, &mut no_quota);
         self.expire(now, out);
@@ -269,10 +271,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// `now`. Costs a pass over the unacked deliveries.
     pub fn on_clock_jump(&mut self, now: Timestamp) {
         self.unacked_slab.restart_timeouts(now);
-        self.end_isolation();
-        for slot in self.slots.iter_mut() {
-            slot.ack_latency.last_ack = Timestamp::default();
-        }
+        self.forget_failures();
         if let Some(work) = &mut self.work {
             work.on_clock_jump(now);
         }
@@ -371,7 +370,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         report.overdue = late.len() as u32;
         let ids = late.iter().filter_map(|place| self.table.id_at(*place));
         report.entries = ids.collect();
-        for place in late {
+        let requeues = Vec::from_iter(late.into_iter().map(|place| {
             let counts =
                 is_attempt && place == oldest.position || !self.is_exempt_from_timeout(place);
             let cause = if counts {
@@ -379,8 +378,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             } else {
                 ReturnCause::Broker
             };
-            self.requeue(now, place, cause, out);
-        }
+            (place, cause)
+        }));
+        self.requeue_together(now, &requeues, out);
         if action != TimeoutAction::CloseChannel || !was_timed_out {
             out.push(Effect::TimedOut(Box::new(report)));
         }

@@ -1,5 +1,5 @@
 //! The delivery histories of live messages: how their last attempts ended, the reason that the
-//! application gave, and how often one consumer returned a message within a minute.
+//! application gave, its failures, and how often one consumer returned a message within a minute.
 //!
 //! Histories exist only on the leader and are lost on restart. The counts that rules depend on are
 //! stored in the messages themselves. Only messages that have been delivered have a history, and
@@ -8,12 +8,13 @@
 use rustc_hash::FxHashMap;
 
 use super::entry::{ChannelId, ConsumerId};
+use super::failures::evidence::FailureRecord;
 use super::table::TablePosition;
 use crate::dead_letter::{Attempt, DeliveryHistory, REASON_BYTES_MAX};
 use crate::names::ConsumerTag;
 use crate::time::Timestamp;
 
-/// Maximum number of messages per queue whose delivery history is kept. That is at most 11 MiB,
+/// Maximum number of messages per queue whose delivery history is kept. That is at most 17 MiB,
 /// plus texts and long attempt lists. Further messages are treated as having no history.
 pub const HISTORIES_KEPT_MAX: usize = 1 << 16;
 
@@ -27,6 +28,9 @@ pub(super) type ReturnedBy = (ChannelId, Option<ConsumerId>);
 struct HistoryRecord {
     history: DeliveryHistory,
     returns: ReturnWindow,
+    failures: Option<FailureRecord>,
+    /// When the consumer wants the message again, if it requeues its delivery.
+    retry_time: Option<Timestamp>,
 }
 
 /// Counts the returns of one message by one consumer since the window began.
@@ -64,7 +68,7 @@ pub(super) struct DeliveryHistories {
 
 impl DeliveryHistories {
     fn get_or_insert(&mut self, place: TablePosition) -> Option<&mut HistoryRecord> {
-        if self.by_position.len() >= HISTORIES_KEPT_MAX && !self.by_position.contains_key(&place) {
+        if self.is_full() && !self.by_position.contains_key(&place) {
             return None;
         }
         Some(self.by_position.entry(place).or_default())
@@ -72,6 +76,46 @@ impl DeliveryHistories {
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_position.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.by_position.len() >= HISTORIES_KEPT_MAX
+    }
+
+    pub(super) fn failure_record(&self, place: TablePosition) -> Option<&FailureRecord> {
+        self.by_position.get(&place)?.failures.as_ref()
+    }
+
+    pub(super) fn failure_records(&self) -> impl Iterator<Item = (TablePosition, &FailureRecord)> {
+        let all = self.by_position.iter();
+        all.filter_map(|(place, record)| Some((*place, record.failures.as_ref()?)))
+    }
+
+    pub(super) fn set_failure_record(&mut self, place: TablePosition, failures: FailureRecord) {
+        if let Some(record) = self.get_or_insert(place) {
+            record.failures = Some(failures);
+        }
+    }
+
+    pub(super) fn forget_failure_records(&mut self) {
+        for record in self.by_position.values_mut() {
+            record.failures = None;
+        }
+    }
+
+    /// Stores the time that a consumer has chosen for a retry. It is kept even at the history limit,
+    /// because there is at most one for each unacked delivery.
+    pub(super) fn set_retry_time(&mut self, place: TablePosition, until: Timestamp) {
+        self.by_position.entry(place).or_default().retry_time = Some(until);
+    }
+
+    /// Returns the chosen time of a message that is being requeued.
+    pub(super) fn take_retry_time(&mut self, place: TablePosition) -> Option<Timestamp> {
+        let until = self.by_position.get_mut(&place)?.retry_time.take()?;
+        if self.by_position.len() > HISTORIES_KEPT_MAX {
+            self.by_position.remove(&place);
+        }
+        Some(until)
     }
 
     /// Records a finished delivery attempt.

@@ -8,6 +8,7 @@ use super::consumer::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::counts::Amount;
 use super::effect::{Effects, FetchedMessage, QueueError};
 use super::entry::{ChannelId, ConsumerId, EntryId};
+use super::failures::ConsumerFailures;
 use super::handle::ContentHandle;
 use super::machine::{NO_DEAD_LETTER, QueueMachine, take_history};
 use super::message::State;
@@ -131,7 +132,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// so two queues that federate each other do not pass messages back and forth.
     // rabbitmq docs: federated queues
     pub fn wants_upstream_messages(&mut self) -> bool {
-        if self.amounts.ready.messages > 0 || self.rules.is_paused {
+        if self.amounts.ready.messages > 0 || self.rules.is_paused || self.is_slowed() {
             return false;
         }
         let first = self.round_robin.first(&mut self.slots);
@@ -195,13 +196,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
-        if self.is_pacing_suspects() {
-            return self.dispatch_isolated(now, out, may_take);
+        if let Some(allowed) = self.paced_deliveries() {
+            return self.dispatch_paced(now, (end, most, allowed), out, may_take);
         }
         self.dispatch_unpaced(now, (end, most), out, may_take)
     }
 
-    /// Like `dispatch_run`, without regard to `isolation`.
+    /// Like `dispatch_run`, without regard to the pace of a queue whose deliveries fail.
     #[inline(always)]
     pub(super) fn dispatch_unpaced(
         &mut self,
@@ -283,7 +284,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
     /// are removed first. Delivers nothing if the queue is paused, that message's id is held back,
-    /// or a work queue rule forbids it.
+    /// or a work queue rule forbids it. Failures do not slow it.
     // rabbitmq: basic.get
     pub fn get(
         &mut self,
@@ -314,6 +315,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.rules.is_paused || self.has_undecided() {
             return Ok(None);
         }
+        self.prepare_get(now);
         // A TTL of 0 has one millisecond of grace, which applies only to waiting consumers.
         let Some(place) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);
@@ -346,7 +348,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 held.map(|(entry, message)| manual_ack_delivery(entry, message, to))
             }
         };
-        let ready_left = self.amounts.ready.messages;
+        let ready_left = self.amounts.ready.messages + self.backoff_amount().messages;
         Ok(delivery.map(|delivery| FetchedMessage {
             delivery,
             ready_left,
@@ -390,6 +392,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ring_links: None,
             is_held_back: false,
             ack_latency: AckLatency::default(),
+            failures: ConsumerFailures::default(),
             exempt_until: Timestamp::default(),
         }))
     }

@@ -66,6 +66,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         while budget.messages > 0 && budget.bytes > 0 {
             if self.deliverable != ALL_IDS
                 && let Some(next) = self.next_held_back()
+                && self.paced_deliveries() != Some(0)
                 && self.has_waiting_consumer()
             {
                 self.held_back_since = self.held_back_since.min(now);

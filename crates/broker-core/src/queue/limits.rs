@@ -4,8 +4,8 @@
 //! A message that a consumer can receive at once does not cause an overflow, because RabbitMQ
 //! counts after delivering. Callers enqueue whole batches before they dispatch, so this module
 //! delivers from the head before it drops or refuses a message. Where the caller holds the head
-//! back, it delivers nothing, and instead does not count the messages that the consumers have credit
-//! for.
+//! back, or failures have slowed the queue, it delivers nothing, and instead does not count the
+//! messages that the consumers have credit for.
 
 use rustc_hash::FxHashSet;
 
@@ -125,7 +125,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             match self.dispatch_one(now, out, may_take) {
                 DispatchStep::Delivered(_) | DispatchStep::Expired => {}
                 DispatchStep::NoCredit => self.drop_head(out),
-                DispatchStep::Empty if self.oldest_scheduled().is_some() => self.drop_head(out),
+                DispatchStep::Empty if self.first_to_drop().is_some() => self.drop_head(out),
                 DispatchStep::Empty => return,
             }
         }
@@ -146,25 +146,38 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
-    /// Drops the first ready message, or else the oldest scheduled one.
+    /// Returns the first ready message, or else the oldest scheduled one. Those in backoff are first.
+    fn first_to_drop(&self) -> Option<TablePosition> {
+        (self.backoff_positions().next())
+            .or_else(|| self.ready.head().map(|head| head.position))
+            .or_else(|| self.oldest_scheduled())
+    }
+
     fn drop_head(&mut self, out: &mut Effects<C>) {
-        let head = self.ready.head().map(|head| head.position);
-        if let Some(place) = head.or_else(|| self.oldest_scheduled()) {
+        if let Some(place) = self.first_to_drop() {
             self.dead_letter_or_drop(place, DeathReason::MaxLength, out);
         }
     }
 
-    /// Returns whether a consumer is waiting for a message that only the caller may deliver.
+    /// Returns whether a consumer is waiting for a message that this module may not deliver.
     fn is_head_held_back(&mut self) -> bool {
         let next = self.next_position();
         let is_on_disk = next.is_some_and(|next| self.is_on_disk(next));
         let is_returned = self.is_replicated && self.has_returned();
-        (is_on_disk || is_returned || self.is_next_id_held_back()) && self.has_waiting_consumer()
+        (is_on_disk || is_returned || self.is_slowed() || self.is_next_id_held_back()) && self.has_waiting_consumer()
+    }
+
+    /// Returns how many messages in backoff the consumers have credit for, and how many others.
+    fn divided_credit(&self) -> (u64, u64) {
+        let credit = self.consumer_credit();
+        let in_backoff = credit.min(self.backoff_amount().messages);
+        (in_backoff, self.usable_credit(credit - in_backoff))
     }
 
     /// Drops the first ready message that no consumer has credit for. Returns whether there is one.
     fn drop_first_without_credit(&mut self, out: &mut Effects<C>) -> bool {
-        let credit = usize::try_from(self.free_credit()).unwrap_or(usize::MAX);
+        let (in_backoff, credit) = self.divided_credit();
+        let credit = usize::try_from(credit).unwrap_or(usize::MAX);
         let mut ready = self.ready.positions(&self.table);
         let first = match self.groups() {
             None => ready.nth(credit),
@@ -174,6 +187,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
         };
         drop(ready);
+        let first = self.backoff_positions().nth(in_backoff as usize).or(first);
         let Some(position) = first.or_else(|| self.oldest_scheduled()) else {
             return false;
         };
@@ -188,11 +202,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         let mut excess_bytes = bytes
             .saturating_add(more_bytes)
             .saturating_sub(self.rules.max_bytes);
-        let credit = self.free_credit();
+        let (in_backoff, credit) = self.divided_credit();
         if excess_bytes == 0 {
-            return excess > credit.min(self.amounts.ready.messages);
+            return excess > in_backoff + credit.min(self.amounts.ready.messages);
         }
-        for (_, bytes) in self.upcoming(credit) {
+        let retries = self.backoff_positions().take(in_backoff as usize);
+        let retries = retries.filter_map(|place| Some(self.table.get(place)?.bytes));
+        for bytes in retries.chain(self.upcoming(credit).map(|(_, bytes)| bytes)) {
             excess = excess.saturating_sub(1);
             excess_bytes = excess_bytes.saturating_sub(u64::from(bytes));
             if excess == 0 && excess_bytes == 0 {

@@ -6,6 +6,7 @@ use super::entry::EntryId;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
+use super::requeue::Counting;
 use crate::settings::QueueKind;
 use crate::settlement::{ReturnCause, Settlement};
 use crate::time::Timestamp;
@@ -104,7 +105,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         {
             // This delivery may already be counted by `mark_maybe_delivered`.
             message.acquired_count = acquired_count;
-            self.requeue(now, place, ReturnCause::ConnectionLost, out);
+            let lost = (place, ReturnCause::ConnectionLost);
+            self.requeue(now, lost, &mut Counting::Plain, out);
         }
     }
 
@@ -118,8 +120,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         cause: ReturnCause,
         out: &mut Effects<C>,
     ) {
-        let counts =
-            self.rules.counts_towards_limit(cause) && !(self.rules.isolates && cause.is_loss());
+        let counts = self.rules.counts_towards_limit(cause);
+        // With isolation, only such a requeue would certainly have left a count.
+        let is_exact = counts && self.rules.is_delivery_limit_set && !cause.is_loss();
+        let mut requeues = Vec::new();
         for (id, acquired_count) in deliveries {
             self.end_superseded(id, |_| true);
             // The end of a delay is not logged, so a message that was delivered can be delayed here.
@@ -131,12 +135,14 @@ impl<C: ContentHandle> QueueMachine<C> {
                     || is_unclaimed
                     || matches!(message.state, State::Delayed | State::Scheduled))
                 && (message.acquired_count <= acquired_count
-                    || counts && message.delivery_count == 0)
+                    || counts && message.delivery_count == 0 && !self.rules.isolates
+                    || is_exact && message.delivery_count == 0 && message.acquired_count == 1)
             {
                 message.acquired_count = message.acquired_count.max(acquired_count);
-                self.requeue(now, place, cause, out);
+                requeues.push((place, cause));
             }
         }
+        self.requeue_together(now, &requeues, out);
         self.after_settle(now, Settlement::Requeue(cause), out);
     }
 }

@@ -18,9 +18,9 @@ use super::dispatch::no_quota;
 use super::effect::{Effect, Effects};
 use super::entry::EntryId;
 use super::expiry_heap::ExpiryHeap;
+use super::failures::Failures;
 use super::handle::ContentHandle;
 use super::hold_back::ALL_IDS;
-use super::isolation::Isolation;
 use super::message::{Message, State};
 use super::ready::ReadyQueue;
 use super::removal::RemovalReason;
@@ -53,8 +53,8 @@ pub struct QueueMachine<C: ContentHandle> {
     pub(super) expiry_heap: Option<Box<ExpiryHeap>>,
     /// Present only with work queue settings or scheduled messages.
     pub(super) work: Option<Box<WorkState>>,
-    /// Present only after the crash of a consumer, in a queue that isolates poison messages.
-    pub(super) isolation: Option<Box<Isolation>>,
+    /// Present only after a failed delivery, in a queue that isolates poison messages.
+    pub(super) failures: Option<Box<Failures>>,
     pub(super) amounts: Amounts,
     /// See `entered`.
     pub(super) entered: u64,
@@ -100,7 +100,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub fn new(kind: QueueKind, settings: &QueueSettings, now: Timestamp) -> Self {
         let mut machine = Self {
             work: None,
-            isolation: None,
+            failures: None,
             rules: QueueRules::new(kind, settings),
             table: MessageTable::new(),
             ready: ReadyQueue::new(),
@@ -215,7 +215,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.rules.max_prefetch != max_prefetch {
             self.sync_max_prefetch();
         }
-        self.review_isolation(now);
+        if self.failures.is_some() && !self.rules.isolates {
+            self.forget_failures();
+        }
         self.reset_timeouts();
         self.sync_expiry_heap();
         self.set_work_settings(now, settings);
@@ -273,6 +275,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.dead_letters.is_some() {
             self.send_dead_letters(out);
         }
+        if self.failures.is_some() && purged < max {
+            self.forget_failures();
+        }
         purged
     }
 
@@ -282,6 +287,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.first());
         delayed
+            .or_else(|| self.backoff_positions().next())
             .or_else(|| self.oldest_scheduled())
             .or_else(|| self.next_dead_letter_to_purge())
     }
@@ -303,6 +309,9 @@ impl<C: ContentHandle> QueueMachine<C> {
             State::Delayed => {
                 if let Some(delayed) = &mut self.delayed {
                     delayed.remove(place);
+                }
+                if let Some(failures) = &mut self.failures {
+                    failures.backoffs.remove(place, bytes);
                 }
             }
             State::Dead(reason) => {

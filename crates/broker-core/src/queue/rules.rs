@@ -50,6 +50,7 @@ pub(super) struct QueueRules {
     /// `NO_LIMIT` means that the queue does not expire.
     expires_ms: u64,
     pub(super) delivery_limit: Option<u32>,
+    pub(super) is_delivery_limit_set: bool,
     pub(super) isolates: bool,
     pub(super) expire_anywhere: bool,
     pub(super) records_acks: bool,
@@ -90,6 +91,7 @@ impl QueueRules {
             ignores_expiry: settings.drops_by_source && settings.message_ttl_ms.is_none(),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
+            is_delivery_limit_set: settings.is_delivery_limit_set,
             isolates: settings.isolate_poison_messages,
             expire_anywhere: settings.expire_anywhere,
             records_acks: settings.record_acks,
@@ -185,32 +187,21 @@ impl QueueRules {
             .is_some_and(|limit| delivery_count > limit)
     }
 
-    /// Returns the time until which a return with this cause is delayed, or `None` if it is not.
-    /// Which causes are failures is independent of which ones count towards the delivery limit.
+    /// Returns the delayed retry that applies to a return with this cause. Which causes are failures
+    /// is independent of which ones count towards the delivery limit.
     // rabbitmq: quorum, delayed retry
-    pub(super) fn retry_at(
-        &self,
-        now: Timestamp,
-        cause: ReturnCause,
-        delivery_count: u32,
-        id: EntryId,
-    ) -> Option<Timestamp> {
-        let retry = self.retry.as_deref().copied()?;
-        let waits = match retry.kind {
+    pub(super) fn delayed_retry(&self, cause: ReturnCause) -> Option<DelayedRetry> {
+        self.retry.as_deref().copied().filter(|retry| match retry.kind {
             DelayedRetryKind::All => true,
             DelayedRetryKind::Failed => cause.is_failure(),
             DelayedRetryKind::Returned => !cause.is_failure(),
-        };
-        if !waits {
-            return None;
-        }
-        Some(now + Millis(retry_delay_ms(retry, delivery_count.max(1), id)))
+        })
     }
 }
 
-/// Returns the delay for the `nth` counted return of a message. The jitter is derived from the
+/// Returns the delay for the `nth` counted return or failure of a message. The jitter is derived from the
 /// message id and the count, so every replica and every replay computes the same delay.
-fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
+pub(super) fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
     let grown_ms = match retry.multiplier_permille {
         None => retry.min_ms.saturating_mul(u64::from(nth)),
         Some(permille) => {
@@ -226,7 +217,7 @@ fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
 }
 
 /// The SplitMix64 finaliser, used as a deterministic source of jitter.
-fn splitmix64(mut bits: u64) -> u64 {
+pub(super) fn splitmix64(mut bits: u64) -> u64 {
     bits = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);

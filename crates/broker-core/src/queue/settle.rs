@@ -1,4 +1,4 @@
-//! Settling deliveries: ack, discard and requeue.
+//! Settling deliveries. The module `requeue` has the rules for those that go back.
 
 use super::consumer::round_robin::RoundRobin;
 use super::consumer::slots::ConsumerSlots;
@@ -9,12 +9,13 @@ use super::handle::ContentHandle;
 use super::machine::{QueueMachine, take_history};
 use super::message::State;
 use super::removal::RemovalReason;
+use super::requeue::Counting;
 use super::table::TablePosition;
 use super::unacked::UnackedDelivery;
 use crate::dead_letter::{Attempt, AttemptOutcome, DeathReason};
 use crate::push_in_place;
 use crate::settings::QueueKind;
-use crate::settlement::{DiscardCause, ReturnCause, Settlement};
+use crate::settlement::{DiscardCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
 impl<C: ContentHandle> QueueMachine<C> {
@@ -40,6 +41,14 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) -> u32 {
         let (mut settled, mut rest) = (0, ids);
+        let mut counting = Counting::Plain;
+        if let Settlement::Requeue(cause) = how
+            && self.rules.isolates
+        {
+            let held = ids.iter().filter_map(|id| self.find_unacked(channel, *id));
+            let requeues = Vec::from_iter(held.map(|(place, _)| (place, cause)));
+            counting = self.counting_of(now, &requeues);
+        }
         while let Some(id) = rest.first() {
             let done = match how {
                 Settlement::Ack if self.tracks_messages() => self.ack_one(now, channel, *id, out),
@@ -55,7 +64,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                     1
                 }),
                 Settlement::Requeue(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
-                    self.requeue(now, place, cause, out);
+                    self.requeue(now, (place, cause), &mut counting, out);
                     1
                 }),
             };
@@ -167,6 +176,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     ) -> Option<usize> {
         let cell_index = self.table.locate_id(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
+        let has_failed = self.histories.is_some() || self.failures.is_some();
         self.table.with_cursor(cell_index, |cursor| {
             for id in ids {
                 let (next, message) = cursor.peek()?;
@@ -188,10 +198,15 @@ impl<C: ContentHandle> QueueMachine<C> {
                 }
                 self.unacked_slab.remove(&mut lease.unacked, hold);
                 lease.ack_latency.record(now, since);
+                lease.failures.since_ack = 0;
+                let is_success = !lease.is_reservation;
                 if !lease.is_in_ring() {
                     refresh_slot(&mut self.slots, &mut self.round_robin, at);
                 }
-                if self.histories.is_some() {
+                if has_failed {
+                    if let Some(failures) = self.failures.as_mut().filter(|_| is_success) {
+                        failures.on_ack((since, place), self.histories.as_deref());
+                    }
                     take_history(&mut self.histories, place);
                 }
                 let (id, message) = cursor.take()?;
@@ -223,6 +238,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (place, hold) = self.find_unacked(channel, id)?;
         let UnackedDelivery { slot, since, .. } = *self.unacked_slab.get(hold);
         self.slots.get_mut(slot).ack_latency.record(now, since);
+        self.slots.get_mut(slot).failures.since_ack = 0;
+        if let Some(failures) = &mut self.failures
+            && !self.slots.get(slot).is_reservation
+        {
+            failures.on_ack((since, place), self.histories.as_deref());
+        }
         if self.slots.get(slot).is_reservation {
             // An operator has moved it, and nobody has processed it.
             self.forget_key(place);
@@ -281,76 +302,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    /// Requeues an unacked message. It becomes ready or delayed, or is dead-lettered or dropped if
-    /// it exceeds the delivery limit.
-    // rabbitmq: quorum, delivery counting; queues, requeued
-    pub(super) fn requeue(
-        &mut self,
-        now: Timestamp,
-        place: TablePosition,
-        cause: ReturnCause,
-        out: &mut Effects<C>,
-    ) {
-        let is_excused = self.rules.isolates && self.is_loss_excused(place, cause);
-        self.requeue_judged(now, place, cause, (is_excused, 0), out);
-    }
-
-    /// Like `requeue`. An excused delivery does not count towards the limit. For `suspects`, see [`Attempt`].
-    pub(super) fn requeue_judged(
-        &mut self,
-        now: Timestamp,
-        place: TablePosition,
-        cause: ReturnCause,
-        (is_excused, suspects): (bool, u32),
-        out: &mut Effects<C>,
-    ) {
-        let lease = self.slot_of(place);
-        self.record_attempt(now, place, AttemptOutcome::Returned(cause), suspects);
-        let may_count = cause != ReturnCause::Broker && !is_excused;
-        if may_count {
-            self.detect_poison_loop(now, place, out);
-        }
-        let counts = may_count && self.rules.counts_towards_limit(cause);
-        let Some((id, message)) = self.table.cell_mut(place) else {
-            return;
-        };
-        message.acquired_count = message.acquired_count.saturating_add(1);
-        if counts {
-            message.delivery_count = message.delivery_count.saturating_add(1);
-        }
-        let (delivery_count, acquired_count) = (message.delivery_count, message.acquired_count);
-        // A lost delivery was restored among the returned messages, and keeps its position there.
-        let is_in_position = message.state == State::Returned;
-        // A dead letter that has returned to this queue may be over the limit already.
-        let is_over_limit = may_count && self.rules.over_delivery_limit(delivery_count);
-        if self.is_outdated(place) {
-            self.remove_at(place, RemovalReason::Replaced, out);
-        } else if is_over_limit {
-            self.hold_until_committed(now, id, place);
-            self.dead_letter_or_drop(place, DeathReason::DeliveryLimit, out);
-        } else {
-            let until = self.rules.retry_at(now, cause, delivery_count, id);
-            if until.is_some() || !is_in_position {
-                self.unlink(place);
-                match until {
-                    Some(due) => self.mark_delayed(place, due),
-                    None => self.mark_ready(place),
-                }
-            }
-            out.push(Effect::Returned {
-                id,
-                delivery_count,
-                acquired_count,
-                until,
-            });
-        }
-        if let Some(at) = lease {
-            self.refresh_slot(at);
-        }
-    }
-
     /// Records a delivery that ended without an ack, for the headers of a later dead letter.
-    fn record_attempt(
+    pub(super) fn record_attempt(
         &mut self,
         now: Timestamp,
         place: TablePosition,
@@ -372,27 +325,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         histories.add(place, attempt, consumer);
     }
 
-    fn detect_poison_loop(&mut self, now: Timestamp, place: TablePosition, out: &mut Effects<C>) {
-        let (Some(limit), Some((_, at))) =
-            (self.rules.poison_loop_returns, self.delivery_of(place))
-        else {
-            return;
-        };
-        let lease = self.slots.get(at);
-        let by = (lease.channel, lease.identity.as_ref().map(|(id, _)| *id));
-        let histories = self.histories.get_or_insert_default();
-        if let Some(returns) = histories.record_return(place, now, by, limit)
-            && let Some(id) = self.table.id_at(place)
-        {
-            out.push(Effect::PoisonLoop {
-                id,
-                channel: lease.channel,
-                consumer: lease.identity.as_ref().map(|(_, tag)| tag.clone()),
-                returns,
-            });
-        }
-    }
-
     /// Returns whether the client may have had no chance to process this delivery in time.
     pub(super) fn is_exempt_from_timeout(&self, place: TablePosition) -> bool {
         self.delivery_of(place).is_some_and(|(since, slot)| {
@@ -401,7 +333,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         })
     }
 
-    fn delivery_of(&self, place: TablePosition) -> Option<(Timestamp, u32)> {
+    pub(super) fn delivery_of(&self, place: TablePosition) -> Option<(Timestamp, u32)> {
         let State::Unacked(hold) = self.table.get(place)?.state else {
             return None;
         };
@@ -440,10 +372,10 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     pub(super) fn after_settle(&mut self, now: Timestamp, how: Settlement, out: &mut Effects<C>) {
-        if self.rules.isolates {
-            self.after_settle_isolated(now, how);
-        }
         self.elect_after_settle(out);
+        if self.failures.is_some() {
+            self.release_retries(now);
+        }
         if self.rules.kind == QueueKind::Quorum {
             // A quorum queue counts as used for as long as it has unacked messages.
             self.last_used = self.last_used.max(now);

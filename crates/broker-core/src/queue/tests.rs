@@ -1,9 +1,10 @@
 //! Tests of the queue state machine as a whole.
 
 mod batch;
-mod isolation;
+mod failures;
 mod load;
 mod memory;
 mod scenarios;
 mod script;
 mod work;
+mod workers;

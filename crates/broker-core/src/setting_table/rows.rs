@@ -295,8 +295,8 @@ table! {
     ISOLATE_POISON_MESSAGES = Setting {
         key: "isolate-poison-messages",
         section: Section::Failures,
-        description: "Whether a consumer's crash counts only against the message that is found to cause it",
-        default: "`false`",
+        description: "Whether a failure counts only against a message that is singled out, and the queue slows down when everything fails",
+        default: "`quorum.isolate_poison_messages`",
         values: Values::Bool,
         policy: Some(PolicyKey {
             noun: "isolate-poison-messages value",

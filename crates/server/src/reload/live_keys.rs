@@ -40,6 +40,7 @@ const LIVE_PREFIXES: &[&str] = &[
     "quorum.delayed_retry",
     "quorum.delivery_limit",
     "quorum.expire_anywhere",
+    "quorum.isolate_poison_messages",
     "quorum.poison_loop_returns",
     "quorum.relaxed_redeclaration",
     "storage.store_limit",

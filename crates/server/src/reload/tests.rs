@@ -80,6 +80,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("quorum.delivery_limit", "7"),
     ("quorum.delivery_limit_counts", "failures"),
     ("quorum.delivery_limit_cycles", "drop"),
+    ("quorum.isolate_poison_messages", "false"),
     ("quorum.dead_letter_strategy", "at-least-once"),
     ("quorum.default_dead_letter_queue", "false"),
     ("quorum.default_dead_letter_queue_max_size", "1MiB"),

@@ -31,6 +31,7 @@ fn the_switch_changes_the_defaults_and_is_named_as_their_origin() {
             "quorum.delayed_retry_in_classic_queues = false",
             "quorum.delivery_limit_counts = failures",
             "quorum.delivery_limit_cycles = drop",
+            "quorum.isolate_poison_messages = false",
         ]
     );
 }

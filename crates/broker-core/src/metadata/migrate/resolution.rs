@@ -16,6 +16,7 @@ pub(in crate::metadata) fn defaults_in_effect(
     defaults.default_dead_letter_queue &= has_accounting;
     defaults.classic_queues_ignore_timeout &= has_accounting;
     defaults.classic_queues_ignore_retry &= features.contains(&Feature::CompatibleDeclarations);
+    defaults.counts_plainly |= !features.contains(&Feature::SafeDefaults);
     if !features.contains(&Feature::DeliveryControls) {
         (defaults.default_prefetch, defaults.max_prefetch) = (None, None);
     }

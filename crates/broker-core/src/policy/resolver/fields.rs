@@ -109,6 +109,7 @@ impl Resolver<'_> {
             // `Metadata::settings_of` takes this from the queue's record.
             paused: false,
             delivery_limit: self.delivery_limit(base.delivery_limit),
+            is_delivery_limit_set: self.is_delivery_limit_set(base.is_delivery_limit_set),
             delivery_limit_counts: self
                 .word(rows::DELIVERY_LIMIT_COUNTS, DeliveryLimitCounts::parse)
                 .unwrap_or(base.delivery_limit_counts),
@@ -124,7 +125,7 @@ impl Resolver<'_> {
                 .flag(rows::EXPIRE_ANYWHERE)
                 .unwrap_or(base.expire_anywhere),
             isolate_poison_messages: is_quorum
-                && self.flag(rows::ISOLATE_POISON_MESSAGES).unwrap_or_default(),
+                && (self.flag(rows::ISOLATE_POISON_MESSAGES)).unwrap_or(base.isolate_poison_messages),
             record_acks: self.flag(rows::RECORD_ACKS).unwrap_or_default(),
             poison_loop_returns: self
                 .number(rows::POISON_LOOP_RETURNS)
@@ -289,6 +290,15 @@ impl Resolver<'_> {
             // rabbitmq: its link requeues at once what the downstream refuses, and declares no limit
             None if is_buffer(self.inputs.arguments) => None,
             None => self.default_value(rows::DELIVERY_LIMIT, default),
+        }
+    }
+
+    /// Returns whether a limit applies that the user has chosen. `by_default` says that of the node's.
+    fn is_delivery_limit_set(&self, by_default: bool) -> bool {
+        let is_limit = |value: &PolicyValue| value.as_integer().is_some();
+        match self.inputs.winner(rows::DELIVERY_LIMIT, is_limit) {
+            Some((limit, _)) => unsigned(&limit).is_some(),
+            None => by_default && !is_buffer(self.inputs.arguments),
         }
     }
 

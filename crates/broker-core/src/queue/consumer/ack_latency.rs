@@ -16,7 +16,6 @@ struct Period {
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::queue) struct AckLatency {
     period_start: Timestamp,
-    pub(in crate::queue) last_ack: Timestamp,
     current: Period,
     previous: Period,
 }
@@ -29,7 +28,6 @@ impl AckLatency {
         if now.0.wrapping_sub(self.period_start.0) >= PERIOD_MS {
             self.start_period(now);
         }
-        self.last_ack = now;
         let latency_ms = now.0.saturating_sub(since.0);
         self.current.acks = self.current.acks.wrapping_add(1);
         self.current.total_ms = self.current.total_ms.wrapping_add(latency_ms);

@@ -5,11 +5,13 @@ use super::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::{Consumer, ConsumerState, ConsumerView, Pause};
 use crate::queue::effect::{Effects, QueueError};
 use crate::queue::entry::{ChannelId, ConsumerId};
+use crate::queue::failures::ConsumerFailures;
 use crate::queue::handle::ContentHandle;
 use crate::queue::machine::QueueMachine;
+use crate::queue::requeue::Counting;
 use crate::queue::table::TablePosition;
 use crate::queue::unacked::UnackedList;
-use crate::queue::{CONSUMERS_PER_QUEUE_MAX, QUORUM_UNLIMITED_PREFETCH};
+use crate::queue::{ABSENT, CONSUMERS_PER_QUEUE_MAX, QUORUM_UNLIMITED_PREFETCH};
 use crate::settings::QueueKind;
 use crate::settlement::{ReturnCause, Settlement};
 use crate::time::Timestamp;
@@ -38,6 +40,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         } else {
             self.round_robin.join(at, &mut self.slots);
         }
+        self.resume_retries(now);
         Ok(())
     }
 
@@ -128,6 +131,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ring_links: None,
             is_held_back: false,
             ack_latency: AckLatency::default(),
+            failures: ConsumerFailures::default(),
             exempt_until: Timestamp::default(),
             role: SlotRole::Consumer(Box::new(consumer)),
         }
@@ -252,6 +256,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(in crate::queue) fn cancel_consumer(&mut self, at: u32, by_timeout: bool) {
         self.round_robin.leave(at, &mut self.slots);
         self.remove_candidate(at);
+        // A consumer that takes one message and cancels has yet to process that one.
+        let slot = self.slots.get_mut(at);
+        slot.failures.is_leaving = slot.unacked.len() > 1 || slot.failures.since_ack > 0;
         self.slots.cancel(at, by_timeout);
     }
 
@@ -280,21 +287,28 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
             self.cancel_consumer(*at, false);
         }
+        let had_consumer = leases.iter().any(|at| self.slots.get(*at).identity.is_some());
+        let mut requeues = Vec::new();
         for at in leases {
-            if self.rules.isolates && self.requeue_suspects(now, at, cause, out) {
-                continue;
-            }
-            for place in self.unacked_positions(at) {
-                // A client that a timeout has cancelled closes for that reason.
-                let is_for_timeout = cause == ReturnCause::Timeout || timed_out.contains(&at);
+            // A client that a timeout has cancelled closes for that reason.
+            let is_for_timeout = cause == ReturnCause::Timeout || timed_out.contains(&at);
+            requeues.extend(self.unacked_positions(at).into_iter().map(|place| {
                 let is_exempt = is_for_timeout && self.is_exempt_from_timeout(place);
-                let cause = if is_exempt {
-                    ReturnCause::Broker
-                } else {
-                    cause
-                };
-                self.requeue(now, place, cause, out);
+                (place, if is_exempt { ReturnCause::Broker } else { cause })
+            }));
+        }
+        if channel == ABSENT {
+            for (place, cause) in requeues {
+                self.requeue(now, (place, cause), &mut Counting::Plain, out);
             }
+        } else {
+            self.requeue_together(now, &requeues, out);
+        }
+        if had_consumer
+            && !self.has_consumers()
+            && let Some(failures) = &mut self.failures
+        {
+            failures.backoffs.stop_clock(now);
         }
         for at in self.slots.of_channel(channel) {
             self.slots.remove_if_idle(at);

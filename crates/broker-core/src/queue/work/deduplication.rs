@@ -116,10 +116,13 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns what the removal of these messages frees under the length limits of any queue type.
     pub(in crate::queue) fn amount_freed_by(&self, places: &[TablePosition]) -> Amount {
         let mut amount = Amount::default();
-        let messages = places.iter().filter_map(|place| self.table.get(*place));
-        messages
-            .filter(|message| message.state != State::Delayed)
-            .for_each(|message| amount.add(message.bytes));
+        for place in places {
+            if let Some(message) = self.table.get(*place)
+                && (message.state != State::Delayed || self.is_in_backoff(*place))
+            {
+                amount.add(message.bytes);
+            }
+        }
         amount
     }
 

@@ -128,7 +128,7 @@ impl Queue {
                     let credit = state.machine.free_credit();
                     self.record_ahead(context, now, state, credit);
                 }
-                if let Some(group) = self.awaited_group(state) {
+                if let Some(group) = self.awaited_group(state, state.machine.next_ready()) {
                     context.groups.flush_group(group);
                     if state.may_overtake_returned(now) {
                         return self.dispatch_covered(
@@ -157,8 +157,8 @@ impl Queue {
     }
 
     /// Returns the queue's group if the next message waits for a record.
-    fn awaited_group(&self, state: &QueueState) -> Option<GroupId> {
-        let next = state.machine.next_ready()?;
+    fn awaited_group(&self, state: &QueueState, next: Option<EntryId>) -> Option<GroupId> {
+        let next = next?;
         self.driver.group().filter(|_| state.awaits_record(next))
     }
 
@@ -200,7 +200,7 @@ impl Queue {
             // `basic.get` that is retried until the head is free might never succeed.
             return intent_group;
         }
-        self.awaited_group(&state)
+        self.awaited_group(&state, state.machine.next_for_get())
     }
 
     /// Handles committed records, and dispatches the messages that waited for them.

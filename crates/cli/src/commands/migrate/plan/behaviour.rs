@@ -78,6 +78,7 @@ mod tests {
                 "delayed_retry_in_classic_queues": false,
                 "delivery_limit_counts": "failures",
                 "delivery_limit_cycles": "keep",
+                "isolate_poison_messages": false,
             },
         });
         let found = differences(&overridden, None);
