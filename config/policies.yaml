@@ -70,6 +70,7 @@
 #           delayed-retry-multiplier: 2    # 1 to 1000: min, min * 2, min * 4 ...
 #           delayed-retry-jitter: 10       # delays are shortened by up to this percentage
 #           expire-anywhere: true          # not only at the head of the queue
+#           max-wait: 10m                  # an older message that is due is reported
 #           record-acks: true              # the removal history also has the acks
 #           poison-loop-returns: 10        # more requeues within a minute are reported
 #           consumer-timeout: 30m

@@ -39,6 +39,8 @@ pub const QUEUE_MASTER_LOCATOR: &str = "x-queue-master-locator";
 /// The argument that limits the number of a queue's consumers.
 pub const MAX_CONSUMERS: &str = "x-max-consumers";
 
+/// Release 0.5.0 does not know it, so no queue type refuses it.
+pub(crate) const MAX_WAIT: &str = "x-max-wait";
 const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 pub(crate) const MAX_AGE: &str = "x-max-age";
@@ -173,20 +175,21 @@ pub(crate) fn check_dead_letter_exchange(
     }
 }
 
-/// Checks that `x-max-consumers` is an integer of at least 1.
+/// Checks that `x-max-consumers` or `x-max-wait`, which `key` names, is an integer of at least 1.
 ///
 /// Earlier releases accepted any value, and a replay of their logs must create those queues again.
 /// So `value_checks` makes this check before a declaration is logged, and applying one does not.
 ///
 /// # Errors
 /// `InvalidArgument`.
-pub(crate) fn check_max_consumers(
+pub(crate) fn check_positive(
+    key: &'static str,
     arguments: &Table,
     queue: &QueueName,
     vhost: &VhostName,
 ) -> Result<()> {
-    match arguments.get(MAX_CONSUMERS).map(at_least_one) {
-        Some(Err(why)) => Err(invalid_argument(MAX_CONSUMERS, why, queue, vhost)),
+    match arguments.get(key).map(at_least_one) {
+        Some(Err(why)) => Err(invalid_argument(key, why, queue, vhost)),
         Some(Ok(_)) | None => Ok(()),
     }
 }
@@ -214,7 +217,7 @@ pub(crate) fn check_queue_arguments(
     let of_others = ARGUMENTS
         .iter()
         .filter(|argument| !matches!(argument.check, Check::Work))
-        .filter(|argument| argument.key != PLACEMENT_TAG)
+        .filter(|argument| ![PLACEMENT_TAG, MAX_WAIT].contains(&argument.key))
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
         Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),

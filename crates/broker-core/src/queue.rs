@@ -40,6 +40,7 @@ mod deadline;
 mod delayed;
 mod delivery_history;
 mod dispatch;
+mod due;
 mod effect;
 mod enqueue;
 mod entry;
@@ -72,6 +73,7 @@ pub use consumer::{Consumer, ConsumerState, ConsumerView, Pause};
 pub use counts::QueueCounts;
 pub use delivery_history::HISTORIES_KEPT_MAX;
 pub use dispatch::{DispatchBudget, DispatchEnd, Offer};
+pub use due::OldestDue;
 pub use effect::{
     CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError, TimedOut,
     TimeoutAction,

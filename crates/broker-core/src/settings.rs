@@ -368,6 +368,9 @@ pub struct QueueSettings {
     /// The most unacked deliveries of one consumer, whatever its prefetch, at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_prefetch: Option<u16>,
+    /// The greatest acceptable age of a message that is due. It is only reported, and no rule reads it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_wait_ms: Option<u64>,
     /// Whether deliveries and `basic.get` are paused. This comes from the queue's record, not from
     /// an argument or a policy.
     pub paused: bool,

@@ -9,6 +9,7 @@ mod consequences;
 mod default_queue_expiry;
 mod exchanges;
 mod link_passwords;
+mod max_wait;
 mod policies;
 mod queue_arguments;
 mod queues;

@@ -8,7 +8,7 @@ use std::fmt::Display;
 
 use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
-use crate::arguments::check_max_consumers;
+use crate::arguments::{MAX_CONSUMERS, MAX_WAIT, check_positive};
 use crate::federation;
 use crate::metadata::{Metadata, MetadataChange};
 use crate::names::VhostName;
@@ -29,7 +29,9 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
                 wanted.arguments.depth(),
                 format_args!("the argument table of queue '{}'", wanted.queue),
             )?;
-            check_max_consumers(&wanted.arguments, &wanted.queue, &wanted.vhost)
+            [MAX_CONSUMERS, MAX_WAIT].into_iter().try_for_each(|key| {
+                check_positive(key, &wanted.arguments, &wanted.queue, &wanted.vhost)
+            })
         }
         C::SetQueueArguments {
             queue, arguments, ..

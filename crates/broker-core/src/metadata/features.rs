@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::event::MetadataEvent;
 use super::reconfigure::ChangedPolicies;
 use super::{DefaultQueueSettings, Metadata, MetadataChange};
+use crate::policy::Definition;
+use crate::refusal::{Refusal, Result};
+use crate::setting_table::rows::MAX_WAIT;
 
 /// A feature that an earlier release lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,6 +57,22 @@ impl Metadata {
     /// Returns the change that enables a feature, unless it is enabled.
     pub fn change_to_enable(&self, feature: Feature) -> Option<MetadataChange> {
         (!self.has_feature(feature)).then_some(MetadataChange::EnableFeature { feature })
+    }
+
+    /// Refuses a policy or vhost defaults with a key that release 0.5.0 refuses, until no node runs it.
+    pub(super) fn check_keys_are_enabled(&self, definition: &Definition) -> Result<()> {
+        match definition.get(MAX_WAIT.key) {
+            Some(_) => self.check_can_set_max_wait(),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn check_can_set_max_wait(&self) -> Result<()> {
+        if self.has_feature(Feature::SafeDefaults) {
+            return Ok(());
+        }
+        let what = format!("the setting '{}'", MAX_WAIT.key).into();
+        Err(Refusal::UpgradeUnfinished { what })
     }
 
     pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {

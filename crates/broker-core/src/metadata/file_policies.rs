@@ -47,6 +47,7 @@ impl Metadata {
             self.vhost(vhost)?;
             check_name_length("policy", &form.name)?;
             let policy = Policy::parse(form, *scope, PolicyOrigin::File, vhost)?;
+            self.check_keys_are_enabled(&policy.definition)?;
             Ok((vhost.clone(), *scope, policy))
         };
         policies.iter().map(parse).collect()
@@ -81,6 +82,7 @@ impl Metadata {
         let parse = |file: &FileDefaults| {
             self.vhost(&file.vhost)?;
             let definition = parse_vhost_defaults(&file.definition, &file.vhost)?;
+            self.check_keys_are_enabled(&definition)?;
             Ok((file.vhost.clone(), definition))
         };
         defaults.iter().map(parse).collect()

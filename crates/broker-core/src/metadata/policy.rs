@@ -224,6 +224,7 @@ impl Metadata {
         let list = self.vhost(vhost)?.policies(scope);
         check_name_length("policy", &form.name)?;
         let policy = Policy::parse(form, scope, PolicyOrigin::Api, vhost)?;
+        self.check_keys_are_enabled(&policy.definition)?;
         match list.find(&form.name) {
             Some(current) => check_writable(current, vhost)?,
             None => check_capacity("policy", list.len(), POLICIES_PER_VHOST_MAX)?,
@@ -327,7 +328,9 @@ impl Metadata {
                 vhost: vhost.clone(),
             });
         }
-        parse_vhost_defaults(definition, vhost)
+        let defaults = parse_vhost_defaults(definition, vhost)?;
+        self.check_keys_are_enabled(&defaults)?;
+        Ok(defaults)
     }
 
     pub(super) fn set_vhost_defaults(

@@ -10,8 +10,8 @@ use super::event::MetadataEvent;
 use super::queue_checks::with_type;
 use super::record::QueueRecord;
 use crate::arguments::{
-    QUEUE_TYPE, check_dead_letter_exchange, check_max_consumers, check_queue_arguments,
-    is_same_argument, queue_argument_names,
+    MAX_CONSUMERS, MAX_WAIT, QUEUE_TYPE, check_dead_letter_exchange, check_positive,
+    check_queue_arguments, is_same_argument, queue_argument_names,
 };
 use crate::internal_purpose::INTERNAL_PURPOSE;
 use crate::names::{QueueName, VhostName};
@@ -47,11 +47,15 @@ impl Metadata {
         check_not_managed(current)?;
         let index = TableIndex::new(&arguments);
         for name in changed {
-            check_changeable(current, &name, index.get(&name).is_some(), &arguments)?;
+            let is_set = index.get(&name).is_some();
+            if is_set && name == MAX_WAIT {
+                self.check_can_set_max_wait()?;
+            }
+            check_changeable(current, &name, is_set, &arguments)?;
         }
         check_dead_letter_exchange(&arguments, queue, vhost)?;
         check_queue_arguments(current.kind, &arguments, queue, vhost)?;
-        check_max_consumers(&arguments, queue, vhost)?;
+        check_positive(MAX_CONSUMERS, &arguments, queue, vhost)?;
         let mut earlier = current.earlier_arguments.to_vec();
         earlier.retain(|own| !differing_names(own, &arguments).is_empty());
         earlier.push(current.arguments.clone());

@@ -375,6 +375,23 @@ table! {
         current: Some(|s| number(s.poison_loop_returns)),
         ..SETTING
     };
+    MAX_WAIT = Setting {
+        key: "max-wait",
+        section: Section::Consumers,
+        description: "A message that has been due for longer and is not done is reported as a problem; it stays in the queue",
+        values: at_least(1),
+        unit: Some(Unit::Milliseconds),
+        policy: Some(PolicyKey {
+            noun: "max-wait value. Must be a positive number of milliseconds",
+            is_for_operators: true,
+            ..POLICY_KEY
+        }),
+        argument: argument("x-max-wait", BOTH, Check::Lenient),
+        order: Order::Smaller,
+        conflict: Conflict::Stricter,
+        current: Some(|s| number(s.max_wait_ms)),
+        ..SETTING
+    };
     RECORD_ACKS = Setting {
         key: "record-acks",
         section: Section::Consumers,

@@ -102,6 +102,7 @@ impl Resolver<'_> {
             }),
             single_active_consumer: self.flag(rows::SINGLE_ACTIVE_CONSUMER).unwrap_or_default(),
             max_consumers: self.number(rows::MAX_CONSUMERS),
+            max_wait_ms: self.number(rows::MAX_WAIT),
             default_prefetch: self
                 .get(rows::DEFAULT_PREFETCH, prefetch)
                 .or(base.default_prefetch),
