@@ -46,14 +46,34 @@ fn timeouts_and_dead_letters_are_shown_by_all_nodes_and_outlive_the_leader() {
     for node in 1..=3 {
         expect_soon("the incident", &expected, || seen_by(&cluster, node));
     }
-    let own_lists = [1, 2, 3].map(|node| cluster.http(node).get("/api/incidents").to_string());
+    let own_lists = [1, 2, 3].map(|node| {
+        cluster
+            .http(node)
+            .get("/api/incidents?all_nodes=false")
+            .to_string()
+    });
     assert_eq!(
         own_lists.concat().matches("delivery-timed-out").count(),
         2,
         "a script that asks every node gets each incident once"
     );
-    let (_, listed) = sluicectl(&cluster, "list incidents --all-nodes");
-    assert_eq!(listed.matches("delivery-timed-out").count(), 2, "{listed}");
+    let of_first_node = if leader == 1 { 2 } else { 0 };
+    for (option, wanted) in [
+        ("", 2),
+        (" --all-nodes", 2),
+        (" --this-node", of_first_node),
+    ] {
+        let (_, listed) = sluicectl(&cluster, &format!("list incidents{option}"));
+        let found = listed.matches("delivery-timed-out").count();
+        assert_eq!(found, wanted, "{listed}");
+    }
+    for node in others(leader) {
+        let http = cluster.http(node);
+        let listed = http.get("/api/incidents").to_string();
+        assert_eq!(listed.matches("delivery-timed-out").count(), 2, "{listed}");
+        let risks = http.get("/api/diagnosis").to_string();
+        assert!(risks.contains("has had 2 consumer timeouts"), "{risks}");
+    }
     cluster.kill(leader);
     for node in others(leader) {
         cluster.channel(node).expect_ready("jobs", 0);

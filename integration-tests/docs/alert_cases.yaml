@@ -69,6 +69,40 @@ tests:
               description: "Queue 'orders' in vhost '/'. "
       - {alertname: SluiceMQProblem, eval_time: 11m}
       - {alertname: SluiceMQDeliveryLimitExceeded, eval_time: 13m}
+  - name: an outage
+    interval: 30s
+    input_series:
+      - series: sluicemq_problems{job="sluicemq",instance="a",kind="deliveries-failing",severity="critical"}
+        values: 0 1+0x23 0
+      - series: sluicemq_problem_objects{job="sluicemq",instance="a",kind="deliveries-failing",severity="critical",vhost="/",queue="orders"}
+        values: _ 1+0x23 stale
+    alert_rule_test:
+      - alertname: SluiceMQDeliveriesFailing
+        eval_time: 30s
+        exp_alerts:
+          - exp_labels: {job: sluicemq, instance: a, kind: deliveries-failing, severity: critical}
+            exp_annotations:
+              summary: Deliveries on a keep failing; run sluicectl queue why
+              description: "Queue 'orders' in vhost '/'. "
+      - {alertname: SluiceMQProblem, eval_time: 11m}
+      - {alertname: SluiceMQDeliveriesFailing, eval_time: 13m}
+  - name: an overdue job
+    interval: 30s
+    input_series:
+      - series: sluicemq_problems{job="sluicemq",instance="a",kind="max-wait-exceeded",severity="warning"}
+        values: 0 1+0x23 0
+      - series: sluicemq_problem_objects{job="sluicemq",instance="a",kind="max-wait-exceeded",severity="warning",vhost="/",queue="orders"}
+        values: _ 1+0x23 stale
+    alert_rule_test:
+      - alertname: SluiceMQMaxWaitExceeded
+        eval_time: 30s
+        exp_alerts:
+          - exp_labels: {job: sluicemq, instance: a, kind: max-wait-exceeded, severity: warning}
+            exp_annotations:
+              summary: Messages on a are older than max-wait; run sluicectl queue why
+              description: "Queue 'orders' in vhost '/'. "
+      - {alertname: SluiceMQProblem, eval_time: 11m}
+      - {alertname: SluiceMQMaxWaitExceeded, eval_time: 13m}
   - name: a wrong routing key
     interval: 30s
     input_series:

@@ -24,7 +24,7 @@ pub(crate) enum ObjectKind {
     /// Consumers.
     #[value(alias = "consumer")]
     Consumers,
-    /// Recent incidents of one node, or with --all-nodes of the cluster, newest first.
+    /// Recent incidents of the cluster, newest first.
     #[value(alias = "incident")]
     Incidents,
     /// Virtual hosts.

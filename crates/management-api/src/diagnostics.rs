@@ -20,7 +20,7 @@ pub struct QueueWhy {
     /// it; `no_majority` if too few of the queue's members are online; `node_down` if the only node
     /// that hosts it is unreachable; `unknown` if its leader does not respond; otherwise `stream`
     /// for a stream. `in_flight_budget` means that deliveries wait for memory,
-    /// `isolating` that the queue is looking for a poison message, and
+    /// `failing` that no delivery succeeds, `retrying` that only retries are left, and
     /// `consumer_blocked` that flow control blocks the publishes of the client with the oldest delivery.
     pub verdict: String,
     /// Human-readable explanation.
@@ -28,6 +28,10 @@ pub struct QueueWhy {
     /// Suggested next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// The reason that a consumer gave for the latest failed delivery. Only for users who may read the
+    /// queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_reason: Option<String>,
     /// The statistics behind the verdict; names end in their unit.
     pub figures: BTreeMap<String, Value>,
     /// Consumers with their unacknowledged deliveries, oldest delivery first.

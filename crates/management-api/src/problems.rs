@@ -41,7 +41,7 @@ pub struct Problem {
     /// `publishers-blocked`, `consumer-stuck`, `unacked-without-consumer`, `dead-letters-held`,
     /// `poison-loop`, `messages-dropped`, `dead-letters-waiting`, `queue-growing`, `disk-pinned`.
     /// For a delayed exchange: `messages-dropped`. For a shovel or a federation link: `link-down`.
-    /// Also `disk-filling` for a node, `delivery-limit-exceeded`, `too-few-replicas`,
+    /// Also `disk-filling` for a node, `deliveries-failing`, `max-wait-exceeded`, `delivery-limit-exceeded`, `too-few-replicas`,
     /// `declaration-refused` and `override-overdue` for a queue, and `publishes-unroutable` for an exchange.
     /// Later releases may add kinds.
     pub kind: String,

@@ -174,9 +174,13 @@ pub struct QueueFigures {
     pub messages_unacknowledged: u64,
     /// Rate of change of `messages_unacknowledged`.
     pub messages_unacknowledged_details: Rate,
+    /// Messages that are ready or unacknowledged, and so need a worker now; absent for a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub messages_outstanding: Option<u64>,
     /// Messages that survive a restart.
     pub messages_persistent: u64,
-    /// Lower bound of the oldest message's age in milliseconds; absent if unknown.
+    /// Lower bound of the time for which the oldest message has been due, in milliseconds; absent if
+    /// unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub oldest_message_age_ms: Option<u64>,
     /// Messages in memory.

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`problems`] | What is wrong now. It has the list of checks that every node runs |
 //! | [`risks`] | The problems, what will go wrong, and what could not be checked |
-//! | [`queue`] | What limits one queue. [`bottleneck`] has the rules |
+//! | [`queue`] | What limits one queue. [`bottleneck`] and [`failures`] have the rules |
 //! | [`publisher`] | What blocks or refuses one publisher |
 //! | [`alarms`] | Which alarms are raised, for the answers above and for the health checks |
 //!
@@ -15,6 +15,7 @@ pub(crate) mod alarms;
 mod blocked_workers;
 mod bottleneck;
 pub(crate) mod declarations;
+mod failures;
 mod holding;
 pub(crate) mod incidents;
 pub(crate) mod problems;

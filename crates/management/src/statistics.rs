@@ -11,6 +11,7 @@
 //! Every node samples all queues of the cluster, from the statistics that their leaders send.
 //! Everything else is counted by the node that a client is connected to.
 
+mod age_file;
 mod ages;
 mod change_log;
 mod collect;

@@ -117,6 +117,17 @@ groups:
         annotations:
           summary: "All consumers of a queue on {{ $labels.instance }} are stuck; run sluicectl doctor"
           description: *objects
+      # The problem begins after a minute of failures. It is critical if every delivery fails.
+      - alert: SluiceMQDeliveriesFailing
+        expr: sluicemq_problems{kind="deliveries-failing"} > 0
+        annotations:
+          summary: "Deliveries on {{ $labels.instance }} keep failing; run sluicectl queue why"
+          description: *objects
+      - alert: SluiceMQMaxWaitExceeded
+        expr: sluicemq_problems{kind="max-wait-exceeded"} > 0
+        annotations:
+          summary: "Messages on {{ $labels.instance }} are older than max-wait; run sluicectl queue why"
+          description: *objects
       - alert: SluiceMQConsumersFailing
         expr: increase(sluicemq_incidents_total{kind=~"poison-loop|delivery-timed-out|closed-with-unacked|consumer-overtaken"}[15m]) > 0
         labels: {severity: warning}
@@ -154,7 +165,7 @@ groups:
       - alert: SluiceMQProblem
         expr: >-
           sluicemq_problems{kind!~"node-unreachable|.*-alarm|store-limit|temp-limit|publishers-blocked|dead-letters-.*|messages-dropped|poison-loop|reload-failed|files-damaged",
-          kind!~"no-majority|disk-filling|delivery-limit-exceeded|publishes-unroutable"}
+          kind!~"no-majority|disk-filling|delivery-limit-exceeded|publishes-unroutable|deliveries-failing|max-wait-exceeded"}
           > 0 unless sluicemq_problems{kind="consumer-stuck",severity="critical"}
         for: 10m
         annotations:

@@ -7,7 +7,8 @@ use broker_core::metadata::{ExchangeRecord, QueueId, QueueRecord};
 use broker_core::policy::SettingSource;
 use broker_core::policy_value::PolicyValue;
 use broker_core::queue::{
-    ConsumerState, EntryId, MessageBalance, QueueCounts, RemovalCounts, RemovalReason, WorkCounts,
+    ConsumerState, EntryId, FailureReport, MessageBalance, OldestDue, QueueCounts, RemovalCounts,
+    RemovalReason, WorkCounts,
 };
 use broker_core::settings::QueueKind;
 use broker_core::time::Stopwatch;
@@ -201,9 +202,8 @@ impl QueueView {
 /// The entry ids of a queue's oldest and newest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueIdRange {
-    /// The id of the oldest message that is still in the queue and not scheduled. It follows `newest`
-    /// if all are scheduled.
-    pub oldest: u64,
+    /// The oldest messages that are still in the queue and due.
+    pub oldest: OldestDue,
     /// The id of the newest message ever enqueued, which may have left the queue.
     pub newest: u64,
 }
@@ -216,8 +216,7 @@ impl QueueIdRange {
     pub(super) fn of_state(state: &QueueState) -> Option<Self> {
         state.machine.live_from(EntryId(0)).next()?;
         let newest = state.machine.last_id()?.0;
-        let oldest = state.machine.oldest_unscheduled();
-        let oldest = oldest.map_or(newest + 1, |id| id.0);
+        let oldest = state.machine.oldest_due(clock::now());
         Some(Self { oldest, newest })
     }
 }
@@ -371,13 +370,11 @@ impl Broker {
         Some(elsewhere.map_or_else(|| queue.counts(), |(counts, ..)| counts))
     }
 
-    /// Returns how far the search for a poison message has come, if this node leads a queue that has one.
-    pub fn isolation_progress(
-        &self,
-        queue: QueueId,
-    ) -> Option<broker_core::queue::IsolationProgress> {
+    /// Returns how a queue's deliveries fail. Only its leader knows that, and only while a message
+    /// that has failed is still in the queue.
+    pub fn failure_report(&self, queue: QueueId) -> Option<FailureReport> {
         let queue = self.node().context().queue(queue)?;
-        queue.with_state_unloaded(|state| state.machine.isolation_progress())?
+        queue.with_state_unloaded(|state| state.machine.failure_report(clock::now()))?
     }
 
     /// Returns a snapshot of a queue, or `None` if the queue no longer exists.

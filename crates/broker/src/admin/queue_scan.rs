@@ -38,8 +38,8 @@ pub struct QueueScan {
     pub paged_messages: u64,
     /// The queues that have had a limit, or have held a channel.
     pub flow_controlled: Vec<QueueId>,
-    /// The queues that have messages, each with [`QueueIdRange::oldest`], or 0 for a stream.
-    pub oldest_entries: Vec<(QueueId, u64)>,
+    /// The queues that have messages, each with their ids, or `None` for a stream.
+    pub oldest_entries: Vec<(QueueId, Option<QueueIdRange>)>,
 }
 
 impl Broker {
@@ -78,8 +78,7 @@ impl Broker {
                 scan.flow_controlled.push(queue.id);
             }
             if counts.messages() > 0 {
-                let oldest = range.map_or(0, |range| range.oldest);
-                scan.oldest_entries.push((queue.id, oldest));
+                scan.oldest_entries.push((queue.id, range));
             }
         });
         scan

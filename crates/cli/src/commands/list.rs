@@ -35,18 +35,29 @@ pub(crate) struct List {
     /// Maximum number of rows to show.
     #[arg(long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// List the incidents of all nodes, instead of those of the node that is asked.
+    /// List the incidents of all nodes, which is the default, and always show the column NODE.
     #[arg(long)]
     all_nodes: bool,
+    /// List only the incidents of the node that is asked.
+    #[arg(long, conflicts_with = "all_nodes")]
+    this_node: bool,
     #[command(flatten)]
     watch: WatchOption,
 }
 
 impl List {
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
-        if self.all_nodes && self.kind != ObjectKind::Incidents {
-            return Err(Failure::usage("--all-nodes applies only to incidents")
-                .next_step("leave the option out"));
+        let are_incidents = self.kind == ObjectKind::Incidents;
+        if (self.all_nodes || self.this_node) && !are_incidents {
+            let option = if self.all_nodes {
+                "--all-nodes"
+            } else {
+                "--this-node"
+            };
+            return Err(
+                Failure::usage(format!("{option} applies only to incidents"))
+                    .next_step("leave the option out"),
+            );
         }
         self.watch.run(|| {
             let rows = self.fetch(context)?;
@@ -57,7 +68,8 @@ impl List {
             {
                 columns.insert(at, DELAYED);
             }
-            if self.all_nodes {
+            let names_nodes = || rows.iter().any(|row| row["node"].is_string());
+            if self.all_nodes || (are_incidents && !self.this_node && names_nodes()) {
                 columns.insert(1, ("NODE", "node"));
             }
             context.print_rows(&rows, &columns, self.kind.name_field())
@@ -115,8 +127,8 @@ impl List {
         if self.reverse {
             query.push("sort_reverse=true".into());
         }
-        if self.all_nodes {
-            query.push("all_nodes=true".into());
+        if self.kind == ObjectKind::Incidents {
+            query.push(format!("all_nodes={}", !self.this_node));
         }
         // Request only the displayed fields to keep the response small. Nested fields still arrive
         // whole, and so does JSON output without `--columns`.

@@ -4,11 +4,11 @@
 //! suggested next step. [`super::queue`] collects the statistics.
 
 use broker_core::flow::DiskLimit;
-use broker_core::queue::IsolationProgress;
 use management_api::ConsumerLoad;
 use management_api::text::{counted, duration_ms};
 use serde::{Deserialize, Serialize};
 
+use super::failures::{self, Failures};
 use super::holding::HOLDING_STEP;
 
 /// The held channels whose messages a queue refuses. Field names are part of the format between
@@ -59,7 +59,7 @@ pub(crate) struct QueueLoad {
     pub(crate) is_paused: bool,
     /// Whether the list of problems has a poison loop for the queue.
     pub(crate) has_poison_loop: bool,
-    pub(crate) isolation: Option<IsolationProgress>,
+    pub(crate) failures: Failures,
     pub(crate) max_consumers: Option<u64>,
     /// Whether a consumer waits for the in-flight budget of its node.
     pub(crate) waits_for_memory: bool,
@@ -91,7 +91,9 @@ pub(crate) struct QueueLoad {
     /// One for each consumer that is stopped by one.
     pub(crate) ceilings: Vec<Ceiling>,
     pub(crate) backlog_timeout: Option<BacklogTimeout>,
-    pub(crate) oldest_ready_ms: Option<u64>,
+    /// For how long the oldest message has been due.
+    pub(crate) oldest_due_ms: Option<u64>,
+    pub(crate) max_wait_ms: Option<u64>,
     /// The work queue rule that holds the ready messages back.
     pub(crate) work_limit: Option<QueueDiagnosis>,
     /// What there is to say about scheduled messages.
@@ -137,6 +139,15 @@ pub(crate) fn describe_stuck(oldest_unacked_ms: u64, ack_latency_ms: Option<u64>
     }
 }
 
+/// Describes a queue that exceeds its `max-wait`.
+pub(crate) fn describe_overdue(age_ms: u64, limit_ms: u64) -> String {
+    let (age, limit) = (duration_ms(age_ms), duration_ms(limit_ms));
+    format!("its oldest message has been due for {age}, and max-wait is {limit}")
+}
+
+pub(crate) const OVERDUE_STEP: &str =
+    "have the oldest messages processed, move or remove them, or raise max-wait";
+
 /// The next step for a consumer that does not acknowledge.
 pub(crate) const STUCK_NEXT_STEP: &str = "check that the application acknowledges each message, \
      or close its connection to requeue its messages";
@@ -175,8 +186,16 @@ impl QueueLoad {
 
     /// Returns what limits the queue. If publishers are blocked, the text says that first.
     pub(crate) fn diagnose(&self) -> QueueDiagnosis {
-        let mut verdict = self.diagnose_consumers();
+        let mut verdict = failures::explain(self, self.diagnose_consumers());
         self.add_backlog_timeout(&mut verdict);
+        if let Some((age_ms, limit_ms)) = self.oldest_due_ms.zip(self.max_wait_ms)
+            && age_ms > limit_ms
+        {
+            verdict.text = format!("{}; {}", verdict.text, describe_overdue(age_ms, limit_ms));
+            verdict
+                .next_step
+                .get_or_insert_with(|| OVERDUE_STEP.to_owned());
+        }
         if let Some(scheduled) = self.scheduled.as_ref().filter(|_| verdict.name != "unused") {
             verdict.text = format!("{}; {scheduled}", verdict.text);
         }
@@ -269,28 +288,7 @@ impl QueueLoad {
             let next = "resume it with `sluicectl queue resume`";
             return of("paused", text, Some(next.into()));
         }
-        if let Some(progress) = self.isolation {
-            let search = format!(
-                "looking for a poison message after {}: {} waiting, and {} in progress",
-                match progress.crashes {
-                    1 => "a consumer's crash".to_owned(),
-                    crashes => format!("{crashes} crashes of consumers"),
-                },
-                counted(progress.waiting, "suspect"),
-                counted(progress.trials, "trial"),
-            );
-            if count == 0 {
-                let text = format!(
-                    "no consumers: {} ready; {search}",
-                    counted(self.ready, "message")
-                );
-                return of("no_consumer", text, Some("start a consumer".into()));
-            }
-            let next = "keep restarting the consumers; only a message that crashes one by itself \
-                        counts towards the delivery limit";
-            return of("isolating", search, Some(next.into()));
-        }
-        if self.ready > 0 && count == 0 {
+        if self.ready + self.failures.delayed > 0 && count == 0 {
             let text = format!("no consumers: {} ready", counted(self.ready, "message"));
             if self.is_delay_queue {
                 let text = format!("{text}, waiting to expire into the dead-letter exchange");
@@ -318,19 +316,20 @@ impl QueueLoad {
             return limit.clone();
         }
         let free = self.free_consumers();
-        if self.ready > 0 && free == 0 && count > self.count_ceilings(Ceiling::Standby) {
+        let has_deliverable = self.ready > self.failures.waiting_as_ready();
+        if has_deliverable && free == 0 && count > self.count_ceilings(Ceiling::Standby) {
             return self
                 .diagnose_tenant_limit()
                 .unwrap_or_else(|| self.diagnose_too_few_consumers());
         }
-        if self.ready > 0 && self.waits_for_memory {
+        if has_deliverable && self.waits_for_memory {
             return QueueDiagnosis {
                 name: "in_flight_budget",
                 text: "deliveries wait for memory: the in-flight budget of a consumer's node is used up".into(),
                 next_step: Some("see who holds it in the problem in-flight-memory, or raise memory.high_watermark".into()),
             };
         }
-        if self.ready > 0 {
+        if has_deliverable {
             let consumers = counted(count, "consumer");
             let text = if self.delivered_per_s > 0.0 {
                 format!(

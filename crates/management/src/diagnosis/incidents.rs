@@ -1,19 +1,24 @@
 //! The incidents of all nodes. Each node fetches those of the others, periodically and before it lists them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use broker_core::VhostName;
+use management_api::risk_checks::queue_command;
 use management_api::text::{counted, duration_ms};
-use management_api::{Incident, QueueWhy};
+use management_api::{Incident, QueueWhy, Risk};
 
+use crate::access::Caller;
 use crate::base::time::{to_wall_ms, wall_ms};
 use crate::cluster::peers::{self, Query, queries};
 use crate::findings::{IncidentList, is_newer};
 use crate::render;
 use crate::state::Api;
 
-/// The timeouts that `why` counts are at most this old.
+/// The timeouts that `why` and `doctor` count are at most this old.
 const RECENT_MS: u64 = 3_600_000;
+/// The most queues whose timeouts `doctor` lists.
+const TIMEOUT_RISKS_MAX: usize = 20;
 
 impl Query for queries::Incidents {
     type Reply = Vec<IncidentList>;
@@ -74,20 +79,69 @@ pub(crate) fn select(api: &Api, is_wanted: impl Fn(&Incident) -> bool) -> Vec<(u
     all
 }
 
-/// Adds the recent consumer timeouts of a queue, under any of its leaders, to its diagnosis.
-pub(crate) fn explain_timeouts(api: &Api, vhost: &str, queue: &str, why: &mut QueueWhy) {
-    let mut found = select(api, |incident| {
-        incident.kind == "delivery-timed-out" && incident.vhost == vhost && incident.queue == queue
-    });
-    let age_ms = |at_ms: u64| wall_ms().saturating_sub(at_ms);
-    found.retain(|(at_ms, _)| age_ms(*at_ms) < RECENT_MS);
-    if let Some((last_ms, _)) = found.first() {
-        why.figures
-            .insert("timeouts_last_hour".to_owned(), found.len().into());
-        why.text.push_str(&format!(
-            "; it has had {} in the last hour, most recently {} ago",
-            counted(found.len(), "consumer timeout"),
-            duration_ms(age_ms(*last_ms))
-        ));
+/// The recent consumer timeouts of one queue, under any of its leaders.
+struct Timeouts {
+    count: usize,
+    latest_age_ms: u64,
+}
+
+impl Timeouts {
+    fn describe(&self) -> String {
+        format!(
+            "has had {} in the last hour, most recently {} ago",
+            counted(self.count, "consumer timeout"),
+            duration_ms(self.latest_age_ms)
+        )
     }
+}
+
+/// Returns the timeouts of each queue that has any, by its vhost and name.
+fn recent_timeouts(api: &Api) -> BTreeMap<(String, String), Timeouts> {
+    let mut by_queue = BTreeMap::new();
+    for (at_ms, incident) in select(api, |incident| incident.kind == "delivery-timed-out") {
+        let age_ms = wall_ms().saturating_sub(at_ms);
+        if age_ms >= RECENT_MS {
+            break;
+        }
+        let first = Timeouts {
+            count: 0,
+            latest_age_ms: age_ms,
+        };
+        let key = (incident.vhost, incident.queue);
+        by_queue.entry(key).or_insert(first).count += 1;
+    }
+    by_queue
+}
+
+/// Adds the recent consumer timeouts of a queue to its diagnosis.
+pub(crate) fn explain_timeouts(api: &Api, vhost: &str, queue: &str, why: &mut QueueWhy) {
+    if let Some(timeouts) = recent_timeouts(api).get(&(vhost.to_owned(), queue.to_owned())) {
+        why.figures
+            .insert("timeouts_last_hour".to_owned(), timeouts.count.into());
+        why.text.push_str(&format!("; it {}", timeouts.describe()));
+    }
+}
+
+/// Returns a risk for each of the caller's queues that has had consumer timeouts, the latest first.
+pub(super) fn timeout_risks(api: &Api, caller: &Caller) -> Vec<Risk> {
+    let mut found = Vec::from_iter(recent_timeouts(api));
+    let metadata = api.broker().metadata();
+    found.retain(|((vhost, queue), _)| {
+        let vhost = VhostName::new(vhost);
+        let stored = metadata.vhost(&vhost);
+        stored.is_ok_and(|stored| stored.queue(queue.as_str()).is_some())
+            && caller.can_see_vhost(&metadata, &vhost)
+    });
+    found.sort_by_key(|(_, timeouts)| timeouts.latest_age_ms);
+    let listed = found.into_iter().take(TIMEOUT_RISKS_MAX);
+    let risks = listed.map(|((vhost, queue), timeouts)| Risk {
+        grade: Risk::SOON.to_owned(),
+        risk: format!("queue '{queue}' in vhost '{vhost}' {}", timeouts.describe()),
+        next: format!(
+            "fix the consumer, or raise consumer-timeout; see {}",
+            queue_command("sluicectl queue why", &queue, &vhost)
+        ),
+        problem: None,
+    });
+    risks.collect()
 }

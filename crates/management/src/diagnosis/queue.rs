@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use broker::admin::{ConsumerStatus, IncidentKind, QueueFlowView};
+use broker::admin::{ConsumerStatus, IncidentKind, QueueFlowView, QueueView};
 use broker_core::Timestamp;
 use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::queue::ConsumerState;
@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::alarms::blocking_alarms;
 pub(crate) use super::bottleneck::Refusals;
 use super::bottleneck::{BacklogTimeout, Ceiling, QueueLoad};
+use super::failures::Failures;
 use super::problems::{
     REDRIVE_STEP, capacity_cause, dead_letter_block, dead_letter_queues, dead_letter_step,
     keeps_default_dead_letters, redrive_command,
@@ -272,18 +273,19 @@ fn queue_load(
     let problems = api.findings().kinds_of(record.id);
     let view = broker.queue_view(record);
     let is_delay_queue = holding::is_delay_queue(broker, record, &counts);
+    let failures = view.as_ref().map(|view| failures(api, view, now_ms));
     let backlog_timeout = backlog_timeout(api, record, now_ms);
     let statistics = api.statistics().lock();
     let series = statistics.queue(record.id);
     let rate = |counter| series.map_or(0.0, |series| series.rate(counter));
-    let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
+    let since_ms = ends.and_then(|ends| statistics.ages().due_since_ms(record.id, ends));
     QueueLoad {
         ready: counts.ready,
         unacked: counts.unacked,
         is_paused: record.paused,
         waits_for_memory,
         blocked_worker: None,
-        isolation: broker.isolation_progress(record.id),
+        failures: failures.unwrap_or_default(),
         is_delay_queue,
         may_hold_jobs,
         work_limit: view.as_ref().and_then(super::work_queue::diagnose_limit),
@@ -309,7 +311,20 @@ fn queue_load(
         consumers,
         ceilings,
         backlog_timeout,
-        oldest_ready_ms: since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)),
+        oldest_due_ms: since_ms.map(|since_ms| now_ms.saturating_sub(since_ms)),
+        max_wait_ms: record.settings.max_wait_ms,
+    }
+}
+
+fn failures(api: &Api, view: &QueueView, now_ms: u64) -> Failures {
+    // The first time may be that of a scheduled message.
+    let until = view.delayed_until_ms.filter(|_| view.work.scheduled == 0);
+    Failures {
+        report: api.broker().failure_report(view.record.id),
+        delayed: view.counts.delayed.saturating_sub(view.work.scheduled),
+        delayed_until_ms: until.map(|(first_ms, _)| first_ms),
+        delivery_limit: view.record.settings.delivery_limit,
+        now_ms,
     }
 }
 
@@ -373,16 +388,33 @@ fn render_diagnosis(load: &QueueLoad, flow: Option<QueueFlow>) -> QueueWhy {
         figures.insert("refused_publishers".into(), json!(load.refusals.channels));
         figures.insert("refused_messages".into(), json!(load.refusals.messages));
     }
-    if let Some(limit) = load.max_consumers {
-        figures.insert("max_consumers".into(), json!(limit));
-    }
-    if let Some(ms) = load.oldest_ready_ms {
-        figures.insert("oldest_message_ms".into(), json!(ms));
-    }
+    let (failures, report) = (&load.failures, load.failures.report.as_ref());
+    let optional = [
+        ("max_consumers", load.max_consumers),
+        ("oldest_message_ms", load.oldest_due_ms),
+        ("max_wait_ms", load.max_wait_ms),
+        ("failing_messages", report.map(|report| report.messages)),
+        (
+            "failing_for_ms",
+            report.map(|report| failures.now_ms.saturating_sub(report.since.0)),
+        ),
+        (
+            "waiting_for_retry",
+            Some(failures.waiting()).filter(|waiting| *waiting > 0),
+        ),
+        ("next_attempt_in_ms", failures.next_attempt_in_ms()),
+    ];
+    let present = optional
+        .into_iter()
+        .filter_map(|(name, value)| Some((name.to_owned(), json!(value?))));
+    figures.extend(present);
     QueueWhy {
         verdict: verdict.name.to_owned(),
         text: verdict.text,
         next: verdict.next_step,
+        failure_reason: report
+            .and_then(|report| report.reason.as_deref())
+            .map(str::to_owned),
         figures,
         consumers: load.consumers.clone(),
         flow,

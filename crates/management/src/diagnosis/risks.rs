@@ -13,6 +13,7 @@ use management_api::risk_checks::{BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CH
 use management_api::{Diagnosis, Listener, Risk};
 use serde_json::Value;
 
+use super::incidents;
 use super::problems::cluster_list;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
@@ -34,7 +35,9 @@ pub(crate) async fn diagnose(
         vhost: None,
         queue: None,
     };
-    let problems = cluster_list(&api, filter, PROBLEMS_MAX).await?;
+    let problems = cluster_list(&api, filter, PROBLEMS_MAX);
+    let (problems, ()) = futures::future::join(problems, incidents::refresh(&api)).await;
+    let problems = problems?;
     run_blocking(move || {
         let (queues, queue_count) = longest_queues(&api, &caller);
         let is_stored = api.broker().metadata().user(&caller.user).is_some();
@@ -56,11 +59,18 @@ pub(crate) async fn diagnose(
             seen.lacks(Input::AllVhosts, "the user is not an administrator");
         }
         let mut diagnosis = seen.diagnose();
+        let timeouts = incidents::timeout_risks(&api, &caller);
+        insert_before_hints(&mut diagnosis.risks, timeouts);
         add_unknown_arguments(&api, &caller, &mut diagnosis.risks);
         add_warnings(&api, &caller, &mut diagnosis.risks);
         Ok(diagnosis)
     })
     .await
+}
+
+fn insert_before_hints(risks: &mut Vec<Risk>, added: impl IntoIterator<Item = Risk>) {
+    let at = risks.partition_point(|risk| [Risk::NOW, Risk::SOON].contains(&risk.grade.as_str()));
+    risks.splice(at..at, added);
 }
 
 /// The most unknown arguments that a diagnosis lists.
@@ -104,8 +114,7 @@ fn add_unknown_arguments(api: &Api, caller: &Caller, risks: &mut Vec<Risk>) {
         });
         found.extend(all.take(UNKNOWN_ARGUMENTS_MAX - found.len()));
     }
-    let at = risks.partition_point(|risk| [Risk::NOW, Risk::SOON].contains(&risk.grade.as_str()));
-    risks.splice(at..at, found);
+    insert_before_hints(risks, found);
 }
 
 /// The most warnings about policies and routes that a diagnosis lists.
@@ -136,8 +145,7 @@ fn add_warnings(api: &Api, caller: &Caller, risks: &mut Vec<Risk>) {
                 "remove the entry from `accept_loss`".to_owned(),
             )
         });
-    let at = risks.partition_point(|own| [Risk::NOW, Risk::SOON].contains(&own.grade.as_str()));
-    risks.splice(at..at, warnings.chain(spent).take(WARNINGS_MAX));
+    insert_before_hints(risks, warnings.chain(spent).take(WARNINGS_MAX));
 }
 
 /// Renders the caller's queues with the most ready messages. Also returns the number of all.

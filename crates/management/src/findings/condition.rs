@@ -13,7 +13,7 @@ use broker::admin::{
 use broker_core::dead_letter::DeadLetterBlock;
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::{ExchangeRecord, QueueRecord};
-use broker_core::queue::RemovalCounts;
+use broker_core::queue::{FailurePattern, FailureReport, RemovalCounts};
 use broker_core::{ConsumerTag, QueueName, VhostName};
 
 pub(crate) use self::kinds::Kind;
@@ -159,6 +159,15 @@ pub(crate) enum QueueCondition {
         why: DeadLetterFailure,
         messages: u64,
     },
+    /// Nothing succeeds, so the failed messages stay.
+    DeliveriesFailing {
+        report: Box<FailureReport>,
+        now_ms: u64,
+    },
+    MaxWaitExceeded {
+        age_ms: u64,
+        limit_ms: u64,
+    },
     PoisonLoop {
         /// `None` for `basic.get`.
         consumer: Option<ConsumerTag>,
@@ -274,6 +283,9 @@ impl Condition {
             Self::Drops(drops) => drops.is_ongoing,
             Self::Queue(_, QueueCondition::PublishersBlocked { channels, .. }) => *channels > 0,
             Self::Queue(_, QueueCondition::ConsumerStuck { stalls_queue, .. }) => *stalls_queue,
+            Self::Queue(_, QueueCondition::DeliveriesFailing { report, .. }) => {
+                report.pattern == FailurePattern::Outage
+            }
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! Metric families that RabbitMQ does not have: message ages and node-wide flow control.
 
 use broker::Broker;
-use broker::admin::FlowCounts;
+use broker::admin::{FlowCounts, QueueIdRange};
 use broker_core::metadata::QueueId;
 use rustc_hash::FxHashMap;
 
@@ -42,8 +42,8 @@ pub(super) fn write_ages(api: &Api, scope: &Scope, out: &mut Exposition) {
     let (oldest, now_ms) = (&scope.scan(api.broker()).oldest_entries, now_ms());
     let ages: Vec<(QueueId, f64)> = {
         let statistics = api.statistics().lock();
-        let age = |(queue, entry): &(QueueId, u64)| {
-            let since_ms = statistics.ages().since_ms(*queue, *entry);
+        let age = |(queue, ends): &(QueueId, Option<QueueIdRange>)| {
+            let since_ms = ends.and_then(|ends| statistics.ages().due_since_ms(*queue, ends));
             let age_ms = since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             (*queue, age_ms as f64 / MS_PER_S)
         };

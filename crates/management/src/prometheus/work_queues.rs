@@ -1,8 +1,9 @@
-//! Metrics of work queues: scheduled messages, deduplication, groups and limits on deliveries.
+//! Metrics of work queues: outstanding and scheduled messages, deduplication, groups and limits on deliveries.
 
 use broker::admin::QueueView;
 use broker_core::Timestamp;
 use broker_core::queue::RemovalReason;
+use broker_core::settings::QueueKind;
 
 use super::exposition::Exposition;
 use super::exposition::MetricType::{self, Counter, Gauge};
@@ -19,6 +20,12 @@ type Metric = (
 );
 
 const METRICS: &[Metric] = &[
+    (
+        Gauge,
+        "sluicemq_queue_messages_outstanding",
+        "Messages that are ready or unacknowledged, and so need a worker now.",
+        |view| (view.record.kind != QueueKind::Stream).then_some(view.counts.outstanding() as f64),
+    ),
     (
         Gauge,
         "sluicemq_queue_messages_scheduled",

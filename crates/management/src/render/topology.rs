@@ -204,7 +204,7 @@ fn add_rates(
 ) {
     let ends = api.broker().queue_id_range(record.id);
     let statistics = api.statistics().lock();
-    let since_ms = ends.and_then(|ends| statistics.ages().since_ms(record.id, ends.oldest));
+    let since_ms = ends.and_then(|ends| statistics.ages().due_since_ms(record.id, ends));
     figures.oldest_message_age_ms = since_ms.map(|since_ms| now_ms().saturating_sub(since_ms));
     let lengths = statistics.queue_readings(record.id, histories.lengths);
     let length = |index: usize| lengths.details(index, histories.lengths);
@@ -258,6 +258,7 @@ fn queue_stats(
     if record.kind == QueueKind::Stream {
         return figures;
     }
+    figures.messages_outstanding = Some(counts.outstanding());
     if is_quorum {
         let by_priority = view
             .map(|view| view.ready_by_priority.as_slice())

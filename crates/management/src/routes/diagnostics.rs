@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use broker_core::metadata::QueueRecord;
+use broker_core::permission::Operation;
 use broker_core::{VhostName, value_checks};
 use management_api::{
     Diagnosis, PublisherWhy, QueueSettings, QueueWhy, RouteAnswer, RouteQuestion, RoutedTo,
@@ -72,6 +73,15 @@ async fn diagnose_queue(
     let mut rendered = futures::future::join(diagnosis, incidents::refresh(&api))
         .await
         .0?;
+    // The reason can quote a message. The leader leaves it out of the text, because it does not know
+    // the caller.
+    let read = Operation::QueueRead { queue: &queue };
+    if let Some(reason) = rendered.failure_reason.take()
+        && caller.authorize(&api, &vhost, &read).await.is_ok()
+    {
+        rendered.text = format!("{}; a consumer gave the reason '{reason}'", rendered.text);
+        rendered.failure_reason = Some(reason);
+    }
     incidents::explain_timeouts(&api, vhost.as_str(), &queue, &mut rendered);
     explain_links(&api, &caller, &record, &mut rendered).await;
     if !record.earlier_arguments.is_empty() {

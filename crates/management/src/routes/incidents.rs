@@ -1,4 +1,4 @@
-//! Routes for incidents: the most recent ones of this node or of all, and this node's count of each kind.
+//! Routes for incidents: the most recent ones of all nodes or of this one, and this node's count of each kind.
 
 use axum::Json;
 use axum::extract::State;
@@ -10,7 +10,8 @@ use management_api::{Incident, IncidentCount};
 use super::RouteTable;
 use crate::access::Caller;
 use crate::diagnosis::incidents;
-use crate::error::Result;
+use crate::error::{ApiError, Result};
+use crate::http::flags::boolean_of_text;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
 use crate::http::operation_spec::QueryParameter;
@@ -21,7 +22,7 @@ use crate::state::Api;
 const LIST_QUERY: &[QueryParameter] = &[QueryParameter {
     name: "all_nodes",
     json_type: "boolean",
-    description: "List the incidents of all nodes, instead of those of the node that is asked.",
+    description: "True by default. With false, list only the incidents of the node that is asked.",
 }];
 
 pub(super) fn paths() -> RouteTable {
@@ -87,7 +88,10 @@ async fn list_response(
     query: &ListQuery,
     is_wanted: impl Fn(&Incident) -> bool,
 ) -> Result<Response> {
-    let mut found = if query.is_on("all_nodes") {
+    let of_all_nodes = query.get("all_nodes").map_or(Some(true), boolean_of_text);
+    let of_all_nodes =
+        of_all_nodes.ok_or_else(|| ApiError::bad_request("all_nodes must be true or false"))?;
+    let mut found = if of_all_nodes {
         incidents::refresh(api).await;
         incidents::select(api, |_| true)
     } else {

@@ -5,6 +5,8 @@
 //! least that old, and at most one pass older. When a queue has too many points, the older ones are
 //! thinned out. That widens the error for old messages and keeps recent ages precise.
 
+use std::collections::BTreeSet;
+
 use broker::admin::QueueIdRange;
 use broker_core::metadata::QueueId;
 use rustc_hash::FxHashMap;
@@ -13,11 +15,16 @@ use smallvec::SmallVec;
 /// The maximum number of points per queue. Each takes 16 bytes.
 const POINTS_MAX: usize = 64;
 
+/// The points of some queues.
+pub(super) type SavedPoints = Vec<(QueueId, Vec<(u64, u64)>)>;
+
 /// The timelines of all queues that have messages.
 #[derive(Debug, Default)]
 pub(crate) struct MessageAges {
     queues: FxHashMap<QueueId, AgeTimeline>,
     pass: u64,
+    /// What `age_file` has last read or written. `None` before it has read.
+    pub(super) saved: Option<SavedPoints>,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +47,45 @@ impl MessageAges {
         notes.record(at_ms, ends);
     }
 
+    /// Keeps the points of a queue whose messages this pass cannot see, as during an election.
+    pub(super) fn keep(&mut self, queue: QueueId) {
+        if let Some(timeline) = self.queues.get_mut(&queue) {
+            timeline.pass = self.pass;
+        }
+    }
+
+    /// Continues with the points of an earlier run of the node.
+    pub(super) fn restore(&mut self, saved: SavedPoints) {
+        for (queue, points) in &saved {
+            self.queues.entry(*queue).or_default().points = points.iter().copied().collect();
+        }
+        self.saved = Some(saved);
+    }
+
+    /// Returns the queues that the latest pass has seen, and those that are saved.
+    pub(super) fn queues_to_save(&self) -> BTreeSet<QueueId> {
+        let seen = self
+            .queues
+            .iter()
+            .filter(|(_, line)| line.pass == self.pass);
+        let saved = self.saved.iter().flatten().map(|(queue, _)| *queue);
+        seen.map(|(queue, _)| *queue).chain(saved).collect()
+    }
+
+    /// Returns the points of a queue, unless it has none.
+    pub(super) fn points(&self, queue: QueueId) -> Option<Vec<(u64, u64)>> {
+        let points = &self.queues.get(&queue)?.points;
+        (!points.is_empty()).then(|| points.to_vec())
+    }
+
+    /// Returns since when the oldest of a queue's messages has been due, at least.
+    pub(crate) fn due_since_ms(&self, queue: QueueId, ends: QueueIdRange) -> Option<u64> {
+        let unscheduled = ends.oldest.first_unscheduled;
+        let arrived_ms = unscheduled.and_then(|id| self.since_ms(queue, id.0));
+        let due_ms = ends.oldest.scheduled_since.map(|at| at.0);
+        arrived_ms.into_iter().chain(due_ms).min()
+    }
+
     /// Forgets the queues that are empty. Call it after a pass over all queues.
     pub(super) fn remove_unrecorded(&mut self) {
         let pass = self.pass;
@@ -57,10 +103,13 @@ impl MessageAges {
 
 impl AgeTimeline {
     fn record(&mut self, at_ms: u64, ends: QueueIdRange) {
+        let Some(oldest) = ends.oldest.first else {
+            return self.points.clear();
+        };
         // Drop the points whose messages have all left the queue.
         let gone = self
             .points
-            .partition_point(|(newest, _)| *newest < ends.oldest);
+            .partition_point(|(newest, _)| *newest < oldest.0);
         self.points.drain(..gone);
         if self
             .points
@@ -88,22 +137,27 @@ impl AgeTimeline {
 
 #[cfg(test)]
 mod tests {
+    use broker_core::Timestamp;
+    use broker_core::queue::{EntryId, OldestDue};
+
     use super::*;
 
     const QUEUE: QueueId = QueueId(1);
+
+    fn range(oldest: u64, newest: u64) -> QueueIdRange {
+        let oldest = OldestDue {
+            first: Some(EntryId(oldest)),
+            first_unscheduled: Some(EntryId(oldest)),
+            scheduled_since: None,
+        };
+        QueueIdRange { oldest, newest }
+    }
 
     fn noted(passes: &[(u64, u64, u64)]) -> MessageAges {
         let mut ages = MessageAges::default();
         for (at_ms, oldest, newest) in passes {
             ages.begin_pass();
-            ages.record(
-                QUEUE,
-                *at_ms,
-                QueueIdRange {
-                    oldest: *oldest,
-                    newest: *newest,
-                },
-            );
+            ages.record(QUEUE, *at_ms, range(*oldest, *newest));
             ages.remove_unrecorded();
         }
         ages
@@ -123,6 +177,27 @@ mod tests {
         ages.begin_pass();
         ages.remove_unrecorded();
         assert_eq!(ages.since_ms(QUEUE, 10), None);
+    }
+
+    #[test]
+    fn ages_outlast_a_pass_in_which_the_queue_is_unknown_and_a_restart() {
+        let before = noted(&[(5, 1, 10), (10, 1, 20)]);
+        let mut ages = MessageAges::default();
+        ages.restore(vec![(QUEUE, before.points(QUEUE).unwrap())]);
+        ages.begin_pass();
+        ages.keep(QUEUE);
+        ages.remove_unrecorded();
+        ages.record(QUEUE, 99, range(11, 20));
+        assert_eq!(ages.due_since_ms(QUEUE, range(11, 20)), Some(10));
+    }
+
+    #[test]
+    fn the_earlier_of_an_arrival_and_a_delivery_time_counts() {
+        let (ages, mut ends) = (noted(&[(5, 1, 10)]), range(1, 10));
+        for (due_ms, wanted) in [(3, 3), (8, 5)] {
+            ends.oldest.scheduled_since = Some(Timestamp(due_ms));
+            assert_eq!(ages.due_since_ms(QUEUE, ends), Some(wanted));
+        }
     }
 
     #[test]

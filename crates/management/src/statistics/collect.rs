@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 
 use super::packed_values::PackedValues;
 use super::series::Series;
-use super::{Statistics, TRAFFIC_COUNTERS, VhostKey, churn_values, traffic_values};
+use super::{Statistics, TRAFFIC_COUNTERS, VhostKey, age_file, churn_values, traffic_values};
 use crate::base::process::ProcessStats;
 use crate::base::time::now_ms;
 
@@ -25,9 +25,11 @@ const ALL_LEADERS: u32 = u32::MAX - 1;
 /// Runs one sampling pass. It does not read the broker while it has locked the statistics, so that
 /// their readers never wait for the broker's locks.
 pub(crate) fn sample(broker: &Broker, data_dir: &Path, statistics: &Mutex<Statistics>) {
+    age_file::load(data_dir, statistics);
     let at_ms = now_ms();
     let snapshot = CounterSnapshot::read(broker, data_dir, statistics);
     statistics.lock().record(at_ms, snapshot);
+    age_file::save(broker, data_dir, statistics);
 }
 
 /// The sums of [`message_values`].
@@ -64,6 +66,8 @@ pub(super) struct CounterSnapshot {
     blocking: FxHashMap<QueueId, (u64, bool)>,
     /// The oldest and newest entry numbers of each queue that has messages.
     entry_ranges: Vec<(QueueId, QueueIdRange)>,
+    /// The queues that may have messages, although this node sees none.
+    without_range: Vec<QueueId>,
     channels: Vec<(u64, [u64; 15])>,
     connections: Vec<(ConnectionId, VhostName, [u64; 2])>,
     exchanges: Vec<(u64, [u64; 2])>,
@@ -132,8 +136,11 @@ impl CounterSnapshot {
             let blocking = (queue.overfull_ms, queue.is_blocking);
             self.blocking.insert(queue.id, blocking);
         }
-        self.entry_ranges
-            .extend(queue.id_range.map(|range| (queue.id, range)));
+        match queue.id_range {
+            Some(range) => self.entry_ranges.push((queue.id, range)),
+            None if queue.is_known && queue.counts.messages() == 0 => {}
+            None => self.without_range.push(queue.id),
+        }
         if !queue.is_known {
             return self.unknown_queues.push(queue.id);
         }
@@ -254,6 +261,9 @@ impl Statistics {
         self.ages.begin_pass();
         for (queue, ends) in snapshot.entry_ranges {
             self.ages.record(queue, at_ms, ends);
+        }
+        for queue in snapshot.without_range {
+            self.ages.keep(queue);
         }
         for (channel, values) in snapshot.channels {
             self.channels.sample(channel, &timeline, values);

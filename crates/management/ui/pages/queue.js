@@ -26,7 +26,7 @@ import { namedOffsets, streamBrowser, streamFigures } from './stream.js';
 /** @typedef {(queue: Queue, current: () => Promise<Queue>) => Part[]} Tab */
 
 /** The verdicts of the diagnosis under which messages flow. */
-const HEALTHY = ['idle', 'unused', 'keeping_up', 'consumers_have_room', 'stream'];
+const HEALTHY = ['idle', 'unused', 'keeping_up', 'retrying', 'consumers_have_room', 'stream'];
 
 /** @param {Queue} queue */
 const isStream = (queue) => queue.type === 'stream';
@@ -116,7 +116,7 @@ function overviewTab(queue, current) {
     live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
       table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
     live('Message balance', why, balanceTable),
-    live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?all_nodes=true&page=1&page_size=10`), incidentTable),
+    live('Incidents', () => get(`${path`incidents/${queue.vhost}/${queue.name}`}?page=1&page_size=10`), incidentTable),
   ];
 }
 

@@ -10,10 +10,11 @@ use management_api::{Problem, ProblemObject, encoded};
 
 use crate::base::time::{date_of, iso8601, to_wall_ms};
 use crate::diagnosis::bottleneck::{
-    POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_stuck, disk_limit_step,
+    OVERDUE_STEP, POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_overdue, describe_stuck,
+    disk_limit_step,
 };
 use crate::diagnosis::holding::HOLDING_STEP;
-use crate::diagnosis::saturation;
+use crate::diagnosis::{failures, saturation};
 use crate::findings::{
     BlockCause, Condition, Finding, MemoryShortage, NodeCondition, QueueCondition,
 };
@@ -459,6 +460,18 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition, is_monitor: b
             dead_letter_step(record, *why),
             "sluicectl queue settings",
         ),
+        QueueCondition::DeliveriesFailing { report, now_ms } => (
+            format!("{subject} has deliveries that keep failing"),
+            failures::describe(report, record.settings.delivery_limit, *now_ms),
+            failures::next_step(report.pattern).to_owned(),
+            "sluicectl queue why",
+        ),
+        QueueCondition::MaxWaitExceeded { age_ms, limit_ms } => (
+            format!("{subject} has a message that is overdue"),
+            describe_overdue(*age_ms, *limit_ms),
+            if record.paused { "resume the queue, or raise max-wait" } else { OVERDUE_STEP }.to_owned(),
+            "sluicectl queue why",
+        ),
         QueueCondition::PoisonLoop {
             consumer,
             client,
@@ -541,6 +554,7 @@ QueueCondition::Growing { ready, added } => (
         count: match condition {
             QueueCondition::PublishersBlocked { channels, .. } => Some(*channels),
             QueueCondition::ConsumerStuck { stuck, .. } => Some(*stuck),
+            QueueCondition::DeliveriesFailing { report, .. } => Some(report.messages),
             QueueCondition::PublishersRefused { messages, .. }
             | QueueCondition::DeliveryLimitExceeded { messages, .. }
             | QueueCondition::DeadLettersWaiting { messages } => Some(*messages),

@@ -10,7 +10,7 @@ use broker::admin::{
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::flow::CapacityLimits;
 use broker_core::metadata::{QueueId, QueueRecord};
-use broker_core::queue::{ConsumerState, QueueCounts};
+use broker_core::queue::{ConsumerState, FailurePattern, QueueCounts};
 use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 
@@ -22,6 +22,8 @@ use crate::findings::{BlockCause, Condition, QueueCondition, StuckConsumer, Trac
 
 /// A shorter block is ordinary flow control.
 const BLOCKED_MS: u64 = 1_000;
+/// A queue is left to ride out shorter failures.
+const FAILING_MS: u64 = 60_000;
 /// A poison loop that continues causes an incident at least this often.
 const POISON_LOOP_MS: u64 = 120_000;
 /// Disk space is pinned if a queue has this many dead bytes and its oldest message does not leave.
@@ -60,6 +62,8 @@ pub(super) fn run(check: &mut Check<'_>) {
         } else {
             check_growth(check, &record, counts, traffic.publish);
         }
+        check_failures(check, &record);
+        check_max_wait(check, &record);
         if counts.messages() == counts.ready {
             return;
         }
@@ -263,6 +267,40 @@ fn check_growth(
         let added = growth.added;
         let condition = QueueCondition::Growing { ready, added };
         add(check, record, condition, growth.since_ms);
+    }
+}
+
+/// Reports the failures that no delivery limit will end, unless an operator has paused the queue.
+fn check_failures(check: &mut Check<'_>, record: &Arc<QueueRecord>) {
+    let report = check.api.broker().failure_report(record.id);
+    let Some(report) = report.filter(|_| !record.paused) else {
+        return;
+    };
+    check.cursor.revisit(record.id);
+    let (since_ms, now_ms) = (report.since.0, check.now_ms);
+    if report.pattern != FailurePattern::Counted && check.elapsed_ms(since_ms) >= FAILING_MS {
+        let report = Box::new(report);
+        let failing = QueueCondition::DeliveriesFailing { report, now_ms };
+        add(check, record, failing, since_ms);
+    }
+}
+
+fn check_max_wait(check: &mut Check<'_>, record: &Arc<QueueRecord>) {
+    let Some(limit_ms) = record.settings.max_wait_ms else {
+        return;
+    };
+    check.cursor.revisit(record.id);
+    let Some(ends) = check.api.broker().queue_id_range(record.id) else {
+        return;
+    };
+    let statistics = check.api.statistics();
+    let Some(since_ms) = statistics.lock().ages().due_since_ms(record.id, ends) else {
+        return;
+    };
+    let age_ms = check.elapsed_ms(since_ms);
+    if age_ms > limit_ms {
+        let exceeded = QueueCondition::MaxWaitExceeded { age_ms, limit_ms };
+        add(check, record, exceeded, since_ms + limit_ms);
     }
 }
 

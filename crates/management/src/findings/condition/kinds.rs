@@ -95,6 +95,7 @@ kinds! {
     ConsumerStuck = "consumer-stuck", ByFigures, Users: Queue(_, Q::ConsumerStuck { .. }),
     UnackedWithoutConsumer = "unacked-without-consumer", Warning, Users: Queue(_, Q::UnackedWithoutConsumer { .. }),
     DeadLettersHeld = "dead-letters-held", Critical, Users: Queue(_, Q::DeadLettersHeld { .. }),
+    DeliveriesFailing = "deliveries-failing", ByFigures, Users: Queue(_, Q::DeliveriesFailing { .. }),
     PoisonLoop = "poison-loop", Critical, Users: Queue(_, Q::PoisonLoop { .. }),
     DeliveryLimitExceeded = "delivery-limit-exceeded", Warning, Users: Queue(_, Q::DeliveryLimitExceeded { .. }),
     MessagesDropped = "messages-dropped", ByFigures, Users: Drops(_),
@@ -104,6 +105,7 @@ kinds! {
     OverrideOverdue = "override-overdue", Warning, Users: Queue(_, Q::OverrideOverdue { .. }),
     DeadLettersWaiting = "dead-letters-waiting", Warning, Users: Queue(_, Q::DeadLettersWaiting { .. }),
     QueueGrowing = "queue-growing", Warning, Users: Queue(_, Q::Growing { .. }),
+    MaxWaitExceeded = "max-wait-exceeded", Warning, Users: Queue(_, Q::MaxWaitExceeded { .. }),
     DiskPinned = "disk-pinned", Warning, Users: Queue(_, Q::DiskPinned { .. }),
     /// Comes last, because all queues of a group have it at once and would hide the others.
     TooFewReplicas = "too-few-replicas", Warning, Users: Queue(_, Q::TooFewReplicas { .. }),
