@@ -18,6 +18,7 @@
 mod apply;
 mod binding;
 mod change;
+mod control_exchange;
 mod default_dead_letters;
 mod epochs;
 mod event;
@@ -37,6 +38,7 @@ mod nodes;
 mod object_usage;
 mod parameter;
 mod pattern_cost;
+mod pause;
 mod permission;
 mod policy;
 mod queue;
@@ -62,10 +64,10 @@ use serde::{Deserialize, Serialize};
 pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
+pub use control_exchange::ControlExchange;
 pub use epochs::{Epoch, EpochChange};
 pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
-pub use exchange::CONTROL_EXCHANGE_NAMES;
 pub use exchange_bindings::Exchange;
 pub use features::Feature;
 pub(crate) use file_objects::keep_last_reconfigurations;
@@ -171,6 +173,8 @@ pub struct Metadata {
     /// See [`Metadata::is_newly_upgraded`].
     is_newly_upgraded: bool,
     default_dead_letter_queues: BTreeSet<QueueId>,
+    /// The end times of pauses, so that finding the due ones takes no pass over all queues.
+    pause_ends: BTreeMap<QueueId, u64>,
 }
 
 /// A user's record and limits.

@@ -73,7 +73,7 @@ pub enum Operation<'a> {
     QueueDeclarePassive { queue: &'a str },
     /// `queue.delete`.
     QueueDelete { queue: &'a str },
-    /// Pausing or resuming a queue.
+    /// Pausing or resuming a queue, or retrying its waiting messages now.
     QueuePause { queue: &'a str },
     /// `queue.bind`, `queue.unbind`, `exchange.bind`, `exchange.unbind`.
     Bind {

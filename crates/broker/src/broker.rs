@@ -49,9 +49,9 @@ use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
 use crate::replication::connection_limits::PendingConnection;
 use crate::session::default_dead_letters::DefaultQueueCreator;
+use crate::session::end_times::EndTimes;
 use crate::session::external::{ExternalPermissions, ExternalUser};
 use crate::session::node::{Node, WeakNode};
-use crate::session::policy_ends::PolicyEnds;
 use crate::session::{Session, authorize_vhost};
 use crate::stats::counters::MessageCounts;
 use crate::stats::incidents::Incident;
@@ -720,7 +720,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
     let mut inactive: u32 = 0;
     let mut is_quiet = false;
     let mut default_queues = DefaultQueueCreator::default();
-    let mut policy_ends = PolicyEnds::default();
+    let mut end_times = EndTimes::default();
     let mut repairer = Repairer::default();
     let mut clock_file = ClockFile::default();
     loop {
@@ -766,7 +766,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
             let watermark = context.flow.memory.root.limit();
             context.stats.histories.set_watermark(watermark);
             context.publishing.record_all(&context.stats);
-            policy_ends.tick(&node);
+            end_times.tick(&node);
         }
         if turn.is_multiple_of(HISTORY_EXPIRY_TICKS) {
             node.engine.context.expire_histories();

@@ -49,6 +49,7 @@ mod recent_history;
 mod registry;
 pub(crate) mod release;
 pub(crate) mod restore;
+pub(crate) mod retry;
 pub(crate) mod route;
 pub(crate) mod route_cache;
 mod streams;

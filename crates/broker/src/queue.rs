@@ -46,6 +46,7 @@ mod persist;
 pub(crate) mod redeliveries;
 pub(crate) mod removal;
 pub(crate) mod resident;
+mod retry;
 mod scratch;
 pub(crate) mod segments;
 pub(crate) mod timers;

@@ -82,7 +82,7 @@ pub(crate) enum Command {
     Discard(discard::Discard),
     /// Show which queues a message would be routed to, and why.
     Route(route::Route),
-    /// Diagnose, change, pause or resume a queue, or manage a stream's named offsets.
+    /// Diagnose, change, pause, resume or retry a queue, or manage a stream's named offsets.
     #[command(subcommand)]
     Queue(queue::Queue),
     /// Check, compare and apply policy files.

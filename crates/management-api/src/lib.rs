@@ -99,7 +99,7 @@ pub use plan::{
 pub use policy::{GlobalParameter, Limits, Parameter, Policy};
 pub use problems::{Problem, ProblemObject, Problems};
 pub use queue_activity::{QueuePublisher, WaitBucket, WaitTimes};
-pub use queue_changes::{AdditivePolicy, EarlierDeclarations};
+pub use queue_changes::{AdditivePolicy, EarlierDeclarations, RetryResult};
 pub use rate::{MessageStats, Rate, Sample};
 pub use reload::{FilesStatus, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};

@@ -1,4 +1,5 @@
-//! What a queue has from additive policies, and from changes of its arguments.
+//! What a queue has from additive policies, and from changes of its arguments, and the result of
+//! retrying its messages.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,15 @@ pub struct AdditivePolicy {
     pub until_ms: Option<u64>,
     /// The entry of `policies` with which a policy file makes it permanent, as one line of YAML.
     pub yaml: String,
+}
+
+/// The response to `POST /api/queues/{vhost}/{queue}/retry`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct RetryResult {
+    /// The number of messages that were waiting for a retry, and can be delivered now.
+    pub retried: u64,
 }
 
 /// The connections with one user and one name that have declared a queue with its earlier arguments.

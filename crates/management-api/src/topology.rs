@@ -39,6 +39,9 @@ pub struct Queue {
     pub node: String,
     /// `running`, `paused`, `flow`, `minority`, `down`.
     pub state: String,
+    /// When its pause ends by itself, in milliseconds since the epoch. Absent if it has no such time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_until_ms: Option<u64>,
     /// The kinds of its current problems, as in `GET /api/problems` and most urgent first, such as
     /// `publishers-blocked` or `consumer-stuck`. Absent if it has none, and with `disable_stats`.
     /// A list can be sorted by their number.

@@ -254,6 +254,7 @@ export interface Exchange extends Declared {
 }
 export interface Queue extends Declared {
   state: string;
+  paused_until_ms?: number;
   node: string;
   exclusive: boolean;
   operator_policy?: string | null;

@@ -141,7 +141,11 @@ fn of_topology(change: &MetadataChange, event: &MetadataEvent) -> Option<Action>
         }
         E::QueuePauseChanged { record } => {
             let name = either(record.paused, "queue.paused", "queue.resumed");
-            of_queue(name, record).category(Category::Change)
+            let action = of_queue(name, record).category(Category::Change);
+            match record.paused_until_ms {
+                Some(at) => action.number("until_ms", at),
+                None => action,
+            }
         }
         E::QueueArgumentsChanged { record } => of_queue("queue.arguments.changed", record)
             .table("arguments", &record.arguments)

@@ -158,6 +158,7 @@ impl Metadata {
             | C::EndPolicy { .. }
             | C::RemoveUnusedQueue { .. }
             | C::SetQueuePaused { .. }
+            | C::EndPause { .. }
             | C::EndConnection { .. }
             | C::ChangeEpochs { .. }
             | C::SealQueues { .. }
@@ -247,6 +248,7 @@ impl Metadata {
             | C::DeleteQueue(_)
             | C::RemoveQueue { .. }
             | C::SetQueuePaused { .. }
+            | C::EndPause { .. }
             | C::SetQueueArguments { .. }
             | C::SetEarlierArguments { .. }
             | C::EndConnection { .. }
@@ -467,8 +469,16 @@ impl Metadata {
                 self.remove_queue(*queue, *why, events);
                 Ok(())
             }
-            C::SetQueuePaused { queue, paused } => {
-                self.set_queue_paused(*queue, *paused, events);
+            C::SetQueuePaused {
+                queue,
+                paused,
+                until_ms,
+            } => {
+                self.set_queue_paused(*queue, *paused, *until_ms, events);
+                Ok(())
+            }
+            C::EndPause { queue, until_ms } => {
+                self.end_pause(*queue, *until_ms, events);
                 Ok(())
             }
             C::SetQueueArguments {

@@ -208,7 +208,15 @@ pub enum MetadataChange {
         round: u64,
     },
     /// Pauses or resumes the deliveries of a queue. Does nothing if it does not exist.
-    SetQueuePaused { queue: QueueId, paused: bool },
+    SetQueuePaused {
+        queue: QueueId,
+        paused: bool,
+        /// The end time of the pause, in place of any earlier one. It needs `Feature::SafeDefaults`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        until_ms: Option<u64>,
+    },
+    /// Resumes a queue, unless the end time of its pause is no longer this one.
+    EndPause { queue: QueueId, until_ms: u64 },
     /// Replaces the arguments of a queue, and adds those that it had to its earlier ones.
     SetQueueArguments {
         vhost: VhostName,

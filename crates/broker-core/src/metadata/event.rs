@@ -151,7 +151,7 @@ pub enum MetadataEvent {
         record: Arc<QueueRecord>,
         created: bool,
     },
-    /// A queue was paused or resumed. Its `QueueReconfigured` precedes this event.
+    /// A queue was paused or resumed, or its pause has another end. Its `QueueReconfigured` precedes this event.
     QueuePauseChanged { record: Arc<QueueRecord> },
     /// A queue's arguments were replaced. Its `QueueReconfigured` precedes this event.
     QueueArgumentsChanged { record: Arc<QueueRecord> },

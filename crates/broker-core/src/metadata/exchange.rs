@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use amqp::{Table, Value};
 
+use super::control_exchange::ControlExchange;
 use super::event::MetadataEvent;
 use super::record::{Binding, ExchangeRecord};
 use super::size_limits::EXCHANGES_MAX;
@@ -20,10 +21,6 @@ use crate::refusal::{Refusal, Resource, ResourceKind, Result};
 
 /// The prefix of the names that only the broker may assign.
 pub(super) const RESERVED_PREFIX: &str = "amq.";
-
-/// The control exchanges. They exist in every vhost without a record, and a message published to
-/// one is a request to the broker itself.
-pub const CONTROL_EXCHANGE_NAMES: [&str; 2] = ["sluicemq.deadline", "sluicemq.reason"];
 
 /// The fields of `exchange.declare`.
 pub(super) struct ExchangeDeclaration<'a> {
@@ -84,7 +81,7 @@ impl Metadata {
         kind: ExchangeKind,
     ) -> Result<()> {
         let name = wanted.exchange.as_str();
-        if CONTROL_EXCHANGE_NAMES.contains(&name) {
+        if ControlExchange::named(name).is_some_and(|control| self.reserves_name_of(control)) {
             return Err(Refusal::BuiltInExchange {
                 exchange: wanted.exchange.clone(),
             });

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::event::MetadataEvent;
 use super::reconfigure::ChangedPolicies;
 use super::{DefaultQueueSettings, Metadata, MetadataChange};
+use crate::refusal::{Refusal, Result};
 
 /// A feature that an earlier release lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,6 +42,17 @@ impl Metadata {
     /// Returns whether `MetadataChange::EnableFeature` has been applied for this feature.
     pub fn has_feature(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
+    }
+
+    /// Checks that a feature is enabled. `what` names the request that needs it.
+    ///
+    /// # Errors
+    /// `UpgradeUnfinished`.
+    pub fn require_feature(&self, feature: Feature, what: &str) -> Result<()> {
+        if self.has_feature(feature) {
+            return Ok(());
+        }
+        Err(Refusal::UpgradeUnfinished { what: what.into() })
     }
 
     /// Returns the changes that are still needed to reach the rules and features of this release, in

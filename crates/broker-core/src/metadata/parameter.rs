@@ -119,12 +119,8 @@ impl Metadata {
 
     /// Checks that every node knows [`Parameter::hides_passwords`].
     pub(crate) fn check_can_hide_passwords(&self) -> Result<()> {
-        if self.has_feature(Feature::SafeDefaults) {
-            return Ok(());
-        }
-        Err(Refusal::UpgradeUnfinished {
-            what: "a link that keeps the password of another author".into(),
-        })
+        let what = "a link that keeps the password of another author";
+        self.require_feature(Feature::SafeDefaults, what)
     }
 
     /// Hides from a new user the passwords that a deleted user of that name has typed.

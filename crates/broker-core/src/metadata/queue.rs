@@ -1,4 +1,4 @@
-//! Declares, pauses and deletes queues, on behalf of clients and of the broker.
+//! Declares and deletes queues, on behalf of clients and of the broker.
 
 use std::sync::Arc;
 
@@ -238,6 +238,7 @@ impl Metadata {
             additive_policies: Box::default(),
             earlier_arguments: Box::default(),
             paused: false,
+            paused_until_ms: None,
             is_default_dead_letter_queue: false,
             settings: Arc::default(),
         }
@@ -268,6 +269,7 @@ impl Metadata {
         if record.is_default_dead_letter_queue {
             self.default_dead_letter_queues.insert(record.id);
         }
+        self.index_pause_end(&record);
         let earlier = self.queues.insert(record.id, record.clone());
         self.queues_by_group.put(&record, earlier.as_deref());
         if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
@@ -279,6 +281,7 @@ impl Metadata {
     /// Removes a queue from every index except those of its vhost.
     pub(super) fn unindex_queue(&mut self, record: &QueueRecord) {
         self.default_dead_letter_queues.remove(&record.id);
+        self.pause_ends.remove(&record.id);
         if let Some(removed) = self.queues.remove(&record.id) {
             self.queues_by_group.remove(&removed);
             if let Some(user) = &record.declared_by {
@@ -447,30 +450,6 @@ impl Metadata {
             record: record.clone(),
             why,
         });
-    }
-
-    pub(super) fn set_queue_paused(
-        &mut self,
-        queue: QueueId,
-        paused: bool,
-        events: &mut Vec<MetadataEvent>,
-    ) {
-        let Some(current) = self.queues.get(&queue).filter(|own| own.paused != paused) else {
-            return;
-        };
-        let record = Arc::new(self.with_queue_settings(QueueRecord {
-            paused,
-            ..QueueRecord::clone(current)
-        }));
-        let earlier = self.queues.insert(queue, record.clone());
-        self.queues_by_group.put(&record, earlier.as_deref());
-        if let Some(vhost) = self.vhosts.get_mut(&record.vhost) {
-            vhost.update_queue(record.clone());
-        }
-        events.push(MetadataEvent::QueueReconfigured {
-            record: record.clone(),
-        });
-        events.push(MetadataEvent::QueuePauseChanged { record });
     }
 
     /// Makes a node the home node of all queues.

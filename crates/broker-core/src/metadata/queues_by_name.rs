@@ -109,6 +109,7 @@ mod tests {
             additive_policies: Box::default(),
             earlier_arguments: Box::default(),
             paused: false,
+            paused_until_ms: None,
             is_default_dead_letter_queue: false,
             settings: Arc::default(),
         })

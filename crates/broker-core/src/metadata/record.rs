@@ -63,6 +63,9 @@ pub struct QueueRecord {
     /// Whether an operator has paused the queue's deliveries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
+    /// The wall time at which the pause ends by itself, in milliseconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused_until_ms: Option<u64>,
     /// Whether this is a default dead-letter queue. No policy applies to it, and it counts against
     /// no limit of a tenant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -1,5 +1,5 @@
 //! Reports the cluster's nodes and the state of its replica groups, and runs operator actions that
-//! may involve other nodes: purge, queue deletion and rebalancing.
+//! may involve other nodes: purge, retry, queue deletion and rebalancing.
 
 use std::net::SocketAddr;
 
@@ -189,6 +189,13 @@ impl Broker {
     pub async fn purge(&self, queue: QueueId) -> Option<Result<u64, broker_core::Refusal>> {
         let queue = self.node().context().queue(queue)?;
         Some(self.node().purge(&queue).await)
+    }
+
+    /// Makes the messages of a queue deliverable that wait for a retry, whichever node leads it.
+    /// Returns how many, or `None` if the queue no longer exists.
+    pub async fn retry_now(&self, queue: QueueId) -> Option<Result<u64, Refusal>> {
+        let queue = self.node().context().queue(queue)?;
+        Some(self.node().retry_now(&queue).await)
     }
 
     /// Deletes a queue. The conditions are checked against the current counts of the queue's

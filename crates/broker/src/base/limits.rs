@@ -65,6 +65,9 @@ pub(crate) const PEER_QUERY_MS_MAX: u64 = 2_000;
 /// How long a client's operation on a remote queue waits for that node, or for a leader.
 pub(crate) const REMOTE_CALL_MS_MAX: u64 = 15_000;
 
+/// The longest wait that a consumer can choose for a retry: 31 days, which covers a monthly quota.
+pub(crate) const RETRY_AFTER_MS_MAX: u64 = 31 * 86_400_000;
+
 /// How long a metadata change waits for a majority of the nodes.
 pub(crate) const METADATA_MS_MAX: u64 = 20_000;
 

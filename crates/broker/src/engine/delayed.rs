@@ -90,6 +90,7 @@ pub(crate) fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
         additive_policies: Box::default(),
         earlier_arguments: Box::default(),
         paused: false,
+        paused_until_ms: None,
         is_default_dead_letter_queue: false,
         settings: Arc::new(settings(&exchange.name)),
     })

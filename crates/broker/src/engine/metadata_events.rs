@@ -46,7 +46,8 @@ impl Engine {
                 MetadataEvent::QueuePauseChanged { record } => {
                     let (vhost, queue) = (record.vhost.as_str(), record.name.as_str());
                     if record.paused {
-                        tracing::info!(vhost, queue, "paused the deliveries of a queue")
+                        let until_ms = record.paused_until_ms;
+                        tracing::info!(vhost, queue, until_ms, "paused the deliveries of a queue")
                     } else {
                         tracing::info!(vhost, queue, "resumed the deliveries of a queue")
                     }

@@ -134,6 +134,7 @@ fn locator_of_new_classic_queue(
         additive_policies: Box::default(),
         earlier_arguments: Box::default(),
         paused: false,
+        paused_until_ms: None,
         is_default_dead_letter_queue: false,
         settings: Arc::default(),
     };

@@ -70,6 +70,7 @@ pub(crate) fn transient_queue() -> QueueRecord {
         additive_policies: Box::default(),
         earlier_arguments: Box::default(),
         paused: false,
+        paused_until_ms: None,
         is_default_dead_letter_queue: false,
         settings: Arc::default(),
     }

@@ -58,6 +58,7 @@ fn may_repeat(change: &MetadataChange) -> bool {
             | C::Bind { .. }
             | C::ApplyFiles(_)
             | C::EndPolicy { .. }
+            | C::EndPause { .. }
             | C::RemoveQueue { .. }
             | C::RemoveUnusedQueue { .. }
             | C::EndConnection { .. }

@@ -4,6 +4,7 @@ mod calls;
 
 use std::sync::Arc;
 
+use broker_core::Millis;
 use broker_core::metadata::GroupId;
 use broker_core::queue::{ConsumerId, EntryId, Pause};
 use bytes::Bytes;
@@ -173,6 +174,7 @@ impl Replication {
             | Wire::SetPrefetch { queue, .. }
             | Wire::ExtendTimeout { queue, .. }
             | Wire::SetReason { queue, .. }
+            | Wire::SetRetryDelay { queue, .. }
             | Wire::CancelDelete { queue }
             | Wire::Blocked { queue, .. }
             | Wire::WasActive { queue, .. }
@@ -442,6 +444,14 @@ impl Replication {
                 ..
             } => {
                 queue.set_application_reason(channel_state, EntryId(entry), &reason);
+            }
+            Wire::SetRetryDelay {
+                channel_id,
+                entry,
+                delay_ms,
+                ..
+            } => {
+                queue.set_retry_delay(channel_id, EntryId(entry), Millis(delay_ms));
             }
             Wire::WasActive { consumer, .. } => self
                 .leader_client

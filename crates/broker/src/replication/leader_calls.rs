@@ -58,6 +58,7 @@ impl LeaderCalls {
                     | Call::Purge
                     | Call::LoggedPurge { .. }
                     | Call::DeduplicationKeys(_)
+                    | Call::RetrySlice
             );
             let limits = (attempts.end, Lifetime::Session);
             match self.local.queue_leader(queue) {

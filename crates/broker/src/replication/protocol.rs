@@ -116,7 +116,8 @@ pub(crate) enum WireError {
     ConsumersUnknown,
     /// A `LoggedPurge` may have run in part, and must be repeated to the next leader.
     Interrupted,
-    /// The leader cannot tell whether an earlier attempt of a `LoggedPurge` has run.
+    /// The leader cannot tell whether an earlier attempt of a `LoggedPurge` has run, or whether a
+    /// `RetrySlice` is stored.
     OutcomeUnknown,
 }
 
@@ -169,6 +170,11 @@ pub(crate) enum CallResponse {
     DeduplicationKeys(Vec<[u64; 2]>),
     /// The counts of each queue in the call, or `None` if the node cannot be sure of them.
     CurrentCounts(Vec<Option<[u64; 9]>>),
+    /// The fields of a `RetriedSlice`.
+    Retried {
+        messages: u32,
+        candidates: u64,
+    },
 }
 
 /// A consumer to attach, with its channel and the deliveries that it has not acknowledged yet.
@@ -246,6 +252,8 @@ pub(crate) enum Call {
     DeduplicationKeys(Vec<u64>),
     /// Asks for the counts of up to [`QUEUES_PER_CALL_MAX`] queues that the receiver leads.
     CurrentCounts(Vec<QueueId>),
+    /// Makes a slice of the messages deliverable that wait for a retry.
+    RetrySlice,
 }
 
 /// A message between nodes.
@@ -542,6 +550,13 @@ pub(super) enum Wire {
     Clocks {
         sent_ms: u64,
         readings: ClockReadings,
+    },
+    /// To the leader: if the channel requeues this delivery, it waits until `delay_ms` from now.
+    SetRetryDelay {
+        queue: QueueId,
+        channel_id: ChannelId,
+        entry: u64,
+        delay_ms: u64,
     },
 }
 

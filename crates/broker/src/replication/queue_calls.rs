@@ -6,6 +6,7 @@ mod current_counts;
 mod direct_reply;
 mod purge;
 pub(crate) mod queue_ops;
+mod retry;
 pub(crate) mod stream;
 
 use std::sync::{Arc, Weak};

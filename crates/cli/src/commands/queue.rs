@@ -1,11 +1,12 @@
 //! `sluicectl queue`: shows what limits a queue, its settings and their sources, and its disk
-//! usage. Also pauses and resumes it, and lists and deletes a stream's named offsets.
+//! usage. Also pauses and resumes it, retries its waiting messages, and lists and deletes a stream's
+//! named offsets.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
 use clap::{Args, Subcommand};
-use management_api::{ConsumerLoad, QueueWhy, api_path};
+use management_api::{ConsumerLoad, QueueWhy, RetryResult, api_path};
 use serde_json::{Value, json};
 
 use super::queue_changes;
@@ -16,7 +17,7 @@ use crate::failure::{Failure, Result};
 use crate::output::{Table, cell, count_of, duration_ms};
 use crate::untyped::{elements, items};
 
-/// Diagnose, change, pause or resume a queue, or manage a stream's named offsets.
+/// Diagnose, change, pause, resume or retry a queue, or manage a stream's named offsets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Queue {
     /// Explain what is limiting a queue, with the supporting statistics.
@@ -28,9 +29,17 @@ pub(crate) enum Queue {
     /// List a queue's largest groups.
     Groups(QueueArgument),
     /// Stop deliveries from a queue until it is resumed. It still accepts messages.
-    Pause(QueueArgument),
+    Pause {
+        #[command(flatten)]
+        queue: QueueArgument,
+        /// Resume the queue after this time, such as 30m.
+        #[arg(long = "for", value_name = "DURATION", value_parser = queue_changes::duration)]
+        duration_ms: Option<u64>,
+    },
     /// Resume deliveries from a paused queue.
     Resume(QueueArgument),
+    /// Retry the messages now that are waiting after a failed delivery.
+    Retry(QueueArgument),
     /// Override one policy key for a queue, also if its policy comes from a file.
     Override(queue_changes::Override),
     /// End an override.
@@ -84,8 +93,19 @@ impl Queue {
                 ];
                 context.print_rows(elements(&groups), &defaults, "key")
             }
-            Self::Pause(queue) => queue.change(context, "pause", "paused"),
-            Self::Resume(queue) => queue.change(context, "resume", "resumed"),
+            Self::Pause {
+                queue,
+                duration_ms: None,
+            } => queue.change(context, "pause", &json!({}), "paused"),
+            Self::Pause {
+                queue,
+                duration_ms: Some(ms),
+            } => {
+                let done = format!("paused for {}", duration_ms(*ms));
+                queue.change(context, "pause", &json!({"duration_ms": ms}), &done)
+            }
+            Self::Resume(queue) => queue.change(context, "resume", &json!({}), "resumed"),
+            Self::Retry(queue) => queue.retry(context),
             Self::Override(change) => change.run(context),
             Self::EndOverride(change) => change.run(context),
             Self::SetArguments(change) => change.run(context),
@@ -121,14 +141,27 @@ fn delete_offset(context: &CommandContext, stream: &str, offset: &str) -> Result
 
 impl QueueArgument {
     /// Sends `PUT` to the queue's route named `verb`, and reports the change as `done`.
-    fn change(&self, context: &CommandContext, verb: &str, done: &str) -> Result<()> {
+    fn change(&self, context: &CommandContext, verb: &str, body: &Value, done: &str) -> Result<()> {
         let (vhost, name) = (context.vhost(), self.named.get());
         let path = api_path(["queues", vhost, name, verb]);
-        context.client()?.put(&path, &json!({})).map_err(|error| {
+        context.client()?.put(&path, body).map_err(|error| {
             Failure::from(error).while_doing(&format!("{verb} queue '{name}' in vhost '{vhost}'"))
         })?;
         context.print_status(format!("queue '{name}': {done}"));
         Ok(())
+    }
+
+    fn retry(&self, context: &CommandContext) -> Result<()> {
+        let (vhost, name) = (context.vhost(), self.named.get());
+        let path = api_path(["queues", vhost, name, "retry"]);
+        let result = context.client()?.post(&path, &json!({})).map_err(|error| {
+            let what = format!("retry the messages of queue '{name}' in vhost '{vhost}'");
+            Failure::from(error).while_doing(&what)
+        })?;
+        context.print_response(&result, |result: &RetryResult| {
+            let messages = count_of(result.retried, "messages");
+            format!("queue '{}': {messages} retried\n", escape::line(name))
+        })
     }
 
     pub(super) fn fetch(&self, context: &CommandContext, route: &str) -> Result<Value> {

@@ -73,7 +73,7 @@ pub(crate) struct EndEarlierArguments {
     dry_run: bool,
 }
 
-fn duration(text: &str) -> std::result::Result<u64, String> {
+pub(super) fn duration(text: &str) -> std::result::Result<u64, String> {
     if text.parse::<u64>().is_ok() {
         return Err(format!("add a unit, as in {text}m or {text}h"));
     }

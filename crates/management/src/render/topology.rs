@@ -108,6 +108,7 @@ pub(crate) fn queue(
         unknown_arguments: names_of(unknown_arguments::of_queue(record)),
         node,
         state: queue_state(api, record).to_owned(),
+        paused_until_ms: record.paused_until_ms,
         internal: Some(false),
         internal_owner: Some(false),
         policy: policy_name(record.policy.as_deref(), names_policies),

@@ -226,6 +226,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/queues/{vhost}/{queue}/peek", "GET", Management, Own),
     ("/queues/{vhost}/{queue}/redrive", "POST", Management, Own),
     ("/queues/{vhost}/{queue}/resume", "PUT", Management, Own),
+    ("/queues/{vhost}/{queue}/retry", "POST", Management, Own),
     ("/queues/{vhost}/{queue}/settings", "GET", Management, Own),
     ("/queues/{vhost}/{queue}/unacked", "GET", Management, Own),
     ("/queues/{vhost}/{queue}/why", "GET", Management, Own),

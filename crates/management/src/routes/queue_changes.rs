@@ -16,10 +16,9 @@ use management_api::PolicyPlan;
 
 use super::RouteTable;
 use super::policy_plan::{LISTED_DEFAULT, Preview};
-use super::queues::find;
+use super::queues::{end_time, find};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
-use crate::base::time::{now_ms, to_wall_ms};
 use crate::error::{ApiError, Result};
 use crate::http::flags::{ACCEPT_LOSS, DRY_RUN, Flags};
 use crate::http::json_body::{Body, to_policy_value};
@@ -28,8 +27,6 @@ use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
 
-/// Ten years.
-const DURATION_MS_MAX: u64 = 10 * 365 * 86_400_000;
 /// The number of losses that a refusal lists.
 const LOSSES_LISTED_MAX: usize = 10;
 
@@ -79,18 +76,6 @@ async fn set_override(
     let id = record.id;
     let check = move |after: &Metadata| check_override(after, &record, &key);
     apply_with_consent(api, &caller, id, &flags, change, check).await
-}
-
-fn end_time(body: &Body) -> Result<Option<u64>> {
-    let Some(duration) = body.get("duration_ms") else {
-        return Ok(None);
-    };
-    match duration.as_u64() {
-        Some(ms @ 1..=DURATION_MS_MAX) => Ok(Some(to_wall_ms(now_ms()) + ms)),
-        _ => Err(ApiError::bad_request(
-            "duration_ms must be a positive number of milliseconds, of at most ten years",
-        )),
-    }
 }
 
 /// Refuses an override that would not decide its key. `after` has the override.

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -15,7 +16,7 @@ use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
 use broker_core::{QueueName, Refusal, UserName, VhostName};
-use management_api::Binding;
+use management_api::{Binding, RetryResult};
 use serde_json::{Value, json};
 
 use super::bindings::to_destination;
@@ -23,6 +24,7 @@ use super::queue_reports::Owners;
 use super::{RouteTable, consumers, put_status, queue_reports};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
+use crate::base::time::{now_ms, to_wall_ms};
 use crate::cluster::group_views;
 use crate::cluster::peers::{self, ConsumerFilter, queries};
 use crate::error::{ApiError, Result};
@@ -40,6 +42,8 @@ use crate::statistics::MESSAGES;
 /// and the new leader's first report.
 const COUNTS_WAIT_MAX: Duration = Duration::from_secs(5);
 const COUNTS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest pause or override with an end time: ten years.
+const DURATION_MS_MAX: u64 = 10 * 365 * 86_400_000;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -81,6 +85,10 @@ pub(super) fn paths() -> RouteTable {
         .route(
             "/queues/{vhost}/{queue}/resume",
             on_put(resume).returns_no_content(),
+        )
+        .route(
+            "/queues/{vhost}/{queue}/retry",
+            post(retry).returns::<RetryResult>(),
         )
         .route("/queues/{vhost}/{queue}/actions", post(run_action))
         .route("/users/{user}/queues", get(list_of_user))
@@ -497,40 +505,78 @@ async fn purge(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// Returns the wall time that is the body's `duration_ms` from now, if it has that field.
+pub(super) fn end_time(body: &Body) -> Result<Option<u64>> {
+    let Some(duration) = body.get("duration_ms") else {
+        return Ok(None);
+    };
+    match duration.as_u64() {
+        Some(ms @ 1..=DURATION_MS_MAX) => Ok(Some(to_wall_ms(now_ms()) + ms)),
+        _ => Err(ApiError::bad_request(
+            "duration_ms must be a positive number of milliseconds, of at most ten years",
+        )),
+    }
+}
+
+/// Returns the named queue, if the caller may pause it, resume it and retry its messages.
+async fn find_to_control(
+    api: &Api,
+    caller: &Caller,
+    vhost: &VhostName,
+    queue: &str,
+) -> Result<Arc<QueueRecord>> {
+    let record = find(api, caller, vhost, queue)?;
+    let operation = Operation::QueuePause { queue };
+    caller.authorize(api, vhost, &operation).await?;
+    Ok(record)
+}
+
+/// Pauses a queue. If it is paused already, only the end of its pause is replaced.
 async fn pause(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
+    body: Body,
 ) -> Result<StatusCode> {
-    set_paused(&api, &caller, &VhostName::new(vhost), &queue, true).await
+    let record = find_to_control(&api, &caller, &VhostName::new(vhost), &queue).await?;
+    if record.kind == QueueKind::Stream {
+        return Err(Refusal::stream(StreamError::Action, &record.name, &record.vhost).into());
+    }
+    let until_ms = end_time(&body)?;
+    let change = api
+        .broker()
+        .metadata()
+        .change_to_pause(record.id, until_ms)?;
+    api.apply_to_queue(record.id, change).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
+/// Resumes a queue. Succeeds if it is not paused.
 async fn resume(
     caller: Caller,
     Path((vhost, queue)): Path<(String, String)>,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    set_paused(&api, &caller, &VhostName::new(vhost), &queue, false).await
+    let record = find_to_control(&api, &caller, &VhostName::new(vhost), &queue).await?;
+    let change = MetadataChange::SetQueuePaused {
+        queue: record.id,
+        paused: false,
+        until_ms: None,
+    };
+    api.apply_to_queue(record.id, change).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
-/// Pauses or resumes a queue. Succeeds if it is in that state already.
-async fn set_paused(
-    api: &Api,
-    caller: &Caller,
-    vhost: &VhostName,
-    queue: &str,
-    paused: bool,
-) -> Result<StatusCode> {
-    let record = find(api, caller, vhost, queue)?;
-    let operation = Operation::QueuePause { queue };
-    caller.authorize(api, vhost, &operation).await?;
-    if paused && record.kind == QueueKind::Stream {
-        return Err(Refusal::stream(StreamError::Action, &record.name, vhost).into());
-    }
-    let queue = record.id;
-    api.apply_to_queue(queue, MetadataChange::SetQueuePaused { queue, paused })
-        .await?;
-    Ok(StatusCode::NO_CONTENT)
+async fn retry(
+    caller: Caller,
+    Path((vhost, queue)): Path<(String, String)>,
+    State(api): State<Api>,
+) -> Result<Json<RetryResult>> {
+    let record = find_to_control(&api, &caller, &VhostName::new(vhost), &queue).await?;
+    api.broker().require_queue_up(&record)?;
+    let retried = api.broker().retry_now(record.id).await;
+    let retried = retried.ok_or(ApiError::ObjectNotFound)??;
+    Ok(Json(RetryResult { retried }))
 }
 
 /// Rejects every action, because queues support none.

@@ -72,6 +72,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "components/permissions.js": SCRIPT,
     "components/problems.js": SCRIPT,
     "components/queue-changes.js": SCRIPT,
+    "components/queue-controls.js": SCRIPT,
     "components/replicas.js": SCRIPT,
     "components/selection.js": SCRIPT,
     "components/settings-editor.js": SCRIPT,

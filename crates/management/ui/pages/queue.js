@@ -1,22 +1,23 @@
 // The page of one queue, with a tab for each aspect.
 
 /** @import { AdditivePolicy, Column, Content, Page, Paged, Part, Queue, QueueWhy, Setting } from '../types.js' */
-import { get, path, put, remove } from '../api.js';
+import { get, path, remove } from '../api.js';
 import { bindForm, bindingsList } from '../bindings.js';
 import { queueBadges } from '../components/badges.js';
 import { balanceTable } from '../components/balance.js';
 import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
 import { queueDiskReport } from '../components/disk-report.js';
 import { historyQuery, queueCharts } from '../components/history.js';
-import { button, card, counted, loaded, meter, note, onDemand, sentence, shared, tabs, tiles } from '../components/layout.js';
+import { card, counted, loaded, meter, note, onDemand, sentence, shared, tabs, tiles } from '../components/layout.js';
 import { HEADER_FIELD, messageBrowser } from '../components/message-browser.js';
 import { problemsOf } from '../components/problems.js';
 import { argumentsButton, earlierArguments, overrideButton, overrideTable, readEarlierArguments } from '../components/queue-changes.js';
+import { deliveryButtons, pauseEnd } from '../components/queue-controls.js';
 import { replicas } from '../components/replicas.js';
 import { element, link, show } from '../elements.js';
 import { bytes, count, duration, rate, time } from '../figures.js';
 import { getForm, publishForm } from '../messages.js';
-import { action, facts, live, moveOn, state, tell } from '../parts.js';
+import { action, facts, live, state } from '../parts.js';
 import { may } from '../session.js';
 import { number, table } from '../table.js';
 import { deadLetterParts, deadLetterTarget } from './dead-letters.js';
@@ -199,7 +200,6 @@ function actionsOf(queue) {
   const { vhost, name, policy } = queue;
   const own = queuePath(queue);
   const where = `the queue "${name}" in "${vhost}"`;
-  const verb = queue.state === 'paused' ? 'Resume' : 'Pause';
   const edit = policy ? link('Edit policy', 'policies', vhost, policy) : link('Add a policy', 'new-policy', vhost, name);
   edit.className = 'button';
   const find = link('Find a message', 'search', vhost, name);
@@ -208,11 +208,7 @@ function actionsOf(queue) {
     find,
     overrideButton(queue),
     may('policymaker') && edit,
-    !isStream(queue) && button(verb, async () => {
-      await put(`${own}/${verb.toLowerCase()}`);
-      tell(`${verb} queue ${name}: done`);
-      moveOn();
-    }),
+    ...(isStream(queue) ? [] : deliveryButtons(queue)),
     !isStream(queue) && action('Purge', `Purge queue ${name}`, `Delete all ready messages from ${where}?`, () => remove(`${own}/contents`)),
     action('Delete', `Delete queue ${name}`, `Delete ${where} with all its messages?`, () => remove(own), '#/queues'),
   ];
@@ -242,7 +238,7 @@ export function queuePage(vhost, name, tab = 'overview') {
     }
   };
   const summary = (/** @type {Queue} */ queue) => element('p', { class: 'tools' },
-    (queue.state !== 'running' || !queue.problems) && state(queue.state),
+    (queue.state !== 'running' || !queue.problems) && state(queue.state), pauseEnd(queue),
     isStream(queue) ? 'Stream' : `${sentence(queue.type)} queue`, queueBadges(queue), deadLetterTarget(queue));
   const whenMissing = () => [
     // These users see the problems of all virtual hosts, but the broker hides the queues themselves.

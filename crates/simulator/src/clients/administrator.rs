@@ -197,6 +197,7 @@ impl Administrator<'_> {
                 let resume = |queue| MetadataChange::SetQueuePaused {
                     queue,
                     paused: false,
+                    until_ms: None,
                 };
                 self.queue_ids().into_iter().map(resume).collect()
             }
@@ -320,6 +321,7 @@ fn pause(queue: QueueId) -> MetadataChange {
     MetadataChange::SetQueuePaused {
         queue,
         paused: true,
+        until_ms: None,
     }
 }
 

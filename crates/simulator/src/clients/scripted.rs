@@ -186,6 +186,10 @@ async fn perform(
             sent => sent?,
         },
         Act::Discard => worker::discard_one(connection, &broker, workload).await?,
+        Act::RetryNow => {
+            let id = QueueId(connection.resolve(queue).id);
+            broker.retry_now(id).await.transpose()?;
+        }
         Act::Declare => topology::declare(connection, queue).await?,
         Act::FindRequester => replies::find_requester(connection, workload).await,
         Act::Bind => topology::bind(connection, KEY).await?,
@@ -232,14 +236,18 @@ fn report_no_message(act: &Act, workload: &Workload) {
 
 async fn annotate(connection: &mut Connection) -> Result<(), Refusal> {
     let headers = Table::from_iter([("delivery-tag", Value::I64(1))]);
-    for exchange in ["sluicemq.deadline", "sluicemq.reason"] {
+    for (exchange, body) in [
+        ("sluicemq.deadline", ""),
+        ("sluicemq.reason", "reason"),
+        ("sluicemq.retry-after", "1"),
+    ] {
         connection.channel().await.publish(Publish {
             exchange,
             routing_key: b"",
             mandatory: false,
             immediate: false,
             properties: &PropertiesBuilder::new().headers(&headers).build(),
-            body: b"reason",
+            body: body.as_bytes(),
         })?;
     }
     Ok(())

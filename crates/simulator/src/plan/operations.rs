@@ -31,7 +31,7 @@ pub(crate) enum Act {
     Consume,
     /// Settles the consumer's oldest delivery.
     Settle(Step),
-    /// Extends the timeout of that delivery, and gives a reason for its settlement.
+    /// Extends the timeout of that delivery, gives a reason for its settlement, and chooses its retry time.
     Annotate,
     /// Pauses and resumes the consumer, and changes its prefetch.
     Throttle,
@@ -46,6 +46,8 @@ pub(crate) enum Act {
     Close,
     Send(Request),
     Discard,
+    /// Retries the messages now that wait after a failure.
+    RetryNow,
     Declare,
     /// Asks whether the latest requester of direct replies exists.
     FindRequester,
@@ -195,6 +197,9 @@ fn consumers() -> Vec<Operation> {
             Act::Cause(Fault::Pause(CLIENT)),
         ),
         holding("annotate", Queue::Work, Act::Annotate),
+        holding("retry-now", Queue::Retries, Act::RetryNow)
+            .after(CLIENT, Act::Annotate)
+            .after(CLIENT, Act::Settle(Step::Requeued)),
         holding("throttle", Queue::Work, Act::Throttle),
         holding("cancel", Queue::Work, Act::Cancel),
         holding("close", Queue::Work, Act::Close),

@@ -31,6 +31,7 @@ pub(super) fn quorum_record(settings: QueueSettings) -> QueueRecord {
         durable: true,
         exclusive_owner: None,
         declared_by: None,
+        paused_until_ms: None,
         is_default_dead_letter_queue: false,
         auto_delete: false,
         arguments: Default::default(),

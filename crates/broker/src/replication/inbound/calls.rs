@@ -33,6 +33,16 @@ impl Replication {
             {
                 self.spawn_purge(from, number, queue, call)
             }
+            Call::RetrySlice
+                if let Some(queue) = self.local.led_queue(queue)
+                    && let Some(this) = self.weak_self.upgrade() =>
+            {
+                tokio::spawn(async move {
+                    let response = this.queue_calls.serve_retry_slice(&queue).await;
+                    this.local
+                        .send_to(from, &Wire::Response { number, response });
+                });
+            }
             Call::PrepareDelete { unused, empty }
                 if let Some(queue) = self.local.led_queue(queue)
                     && queue.has_dead_letters_to_clear(self.local.context())
@@ -111,6 +121,7 @@ impl Replication {
             | Call::CountConnections(_)
             | Call::Purge
             | Call::LoggedPurge { .. }
+            | Call::RetrySlice
             | Call::HasRequester(_)
             | Call::CurrentCounts(_)
             | Call::Stream(_)

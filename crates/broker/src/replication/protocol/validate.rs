@@ -5,6 +5,7 @@ use amqp::SHORT_STRING_BYTES_MAX;
 use cluster::ADDRESS_BYTES_MAX;
 
 use super::{Call, CallResponse, KEYS_PER_CALL_MAX, QUEUES_PER_CALL_MAX, Wire};
+use crate::base::limits::RETRY_AFTER_MS_MAX;
 use crate::client::connection_state::CLIENT_NAME_BYTES_MAX;
 use crate::format::ids::ENTRY_ID_MAX;
 use crate::format::message_view::MessageView;
@@ -38,6 +39,9 @@ pub(super) fn is_valid(message: &Wire) -> bool {
         | Wire::Unacked { entries, .. }
         | Wire::Withdrawn { entries, .. } => are_valid_entry_ids(entries),
         Wire::ExtendTimeout { entry, .. } | Wire::SetReason { entry, .. } => *entry <= ENTRY_ID_MAX,
+        Wire::SetRetryDelay {
+            entry, delay_ms, ..
+        } => *entry <= ENTRY_ID_MAX && *delay_ms <= RETRY_AFTER_MS_MAX,
         Wire::QueueDepth {
             messages, bytes, ..
         } => *messages.max(bytes) <= QUEUE_COUNT_MAX,

@@ -309,7 +309,7 @@ impl QueueCalls {
         )
     }
 
-    fn send_to_leader(&self, queue: &Queue, operation: &Wire) -> bool {
+    pub(super) fn send_to_leader(&self, queue: &Queue, operation: &Wire) -> bool {
         matches!(self.local.queue_leader(queue), Leader::Remote(node) if self.local.send_to(node, operation))
     }
 

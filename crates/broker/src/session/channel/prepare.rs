@@ -17,7 +17,6 @@ use crate::format::batch::{EntryMeta, NewMessage};
 use crate::format::routing_key::RoutingKey;
 use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
-use crate::session::control_exchange::ControlExchange;
 use crate::session::node::Node;
 
 impl Channel {
@@ -51,7 +50,8 @@ impl Channel {
         }
         self.access.check_size(publish.body.len())?;
         let scan = properties.scan();
-        let control_exchange = ControlExchange::of(publish.exchange);
+        let vhost = &self.state.connection.options.vhost;
+        let control_exchange = self.node.control_exchange(vhost, exchange)?;
         // Only the HTTP API can send a longer key.
         if key.len() > SHORT_STRING_BYTES_MAX {
             return Err(Refusal::NameTooLong {
@@ -63,7 +63,7 @@ impl Channel {
         } else {
             self.routes.route(
                 &self.node.engine,
-                &self.state.connection.options.vhost,
+                vhost,
                 publish.exchange,
                 publish.routing_key,
                 properties,
@@ -84,7 +84,9 @@ impl Channel {
             self.access.check_user_id(&self.node, claimed)?;
         }
         if let Some(control_exchange) = control_exchange {
-            let taken = control_exchange.publish(&self.node, &self.state, publish)?;
+            let taken = self
+                .node
+                .publish_command(control_exchange, &self.state, publish)?;
             return Ok(PreparedPublish {
                 counts_as_routed: taken,
                 ..PreparedPublish::default()

@@ -18,7 +18,6 @@ use crate::base::consent::LossConsent;
 use crate::base::{clock, generated_name};
 use crate::engine::direct_reply::ReplyName;
 use crate::queue::Queue;
-use crate::session::control_exchange::ControlExchange;
 
 /// The arguments of `exchange.declare`.
 #[derive(Clone, Debug)]
@@ -180,7 +179,7 @@ impl Channel {
             self.access
                 .authorize(&self.node, &Operation::ExchangeDeclarePassive { exchange })
                 .await?;
-            if ControlExchange::of(exchange).is_some() {
+            if self.node.control_exchange(&vhost, exchange)?.is_some() {
                 return Ok(());
             }
             if exchange == EVENT_EXCHANGE {

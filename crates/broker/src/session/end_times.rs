@@ -1,4 +1,4 @@
-//! Deletes the policies whose end time has passed.
+//! Ends the policies and the pauses of queues whose end time has passed.
 //!
 //! An override often raises a limit during an incident. If its end would destroy stored messages, nobody
 //! has consented to that, so it stays until the queue has shrunk or an operator ends it.
@@ -6,53 +6,81 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use broker_core::MetadataChange;
 use broker_core::audit::Actor;
 use broker_core::consequences::{self, Contents, Loss};
+use broker_core::metadata::{Metadata, MetadataChange};
 use tokio::task::JoinHandle;
 
 use super::node::Node;
 use crate::base::clock;
 use crate::stats::audit_scope::AuditScope;
 
-/// Each attempt copies the metadata.
+/// Each attempt to end a policy copies the metadata.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// The task that ends policies. The node's tick owns it.
+/// The tasks that end policies and pauses. The node's tick owns them. They are separate, so that a
+/// policy which has to stay delays no queue.
 #[derive(Default)]
-pub(crate) struct PolicyEnds {
-    task: Option<JoinHandle<()>>,
+pub(crate) struct EndTimes {
+    policies: Option<JoinHandle<()>>,
+    pauses: Option<JoinHandle<()>>,
 }
 
-impl PolicyEnds {
+impl EndTimes {
     pub(crate) fn tick(&mut self, node: &Node) {
-        if self.task.as_ref().is_some_and(|task| !task.is_finished()) {
+        start_if_due(
+            &mut self.policies,
+            node,
+            Metadata::due_policy_ends,
+            end_policies,
+        );
+        start_if_due(&mut self.pauses, node, Metadata::due_pause_ends, end_pauses);
+    }
+}
+
+/// Starts a task for the changes that are due, unless the previous one is still running.
+fn start_if_due<F: Future<Output = ()> + Send + 'static>(
+    task: &mut Option<JoinHandle<()>>,
+    node: &Node,
+    due_at: fn(&Metadata, u64) -> Vec<MetadataChange>,
+    run: fn(Node, Vec<MetadataChange>) -> F,
+) {
+    if task.as_ref().is_none_or(JoinHandle::is_finished) {
+        let due = due_at(&node.engine.metadata.read(), clock::wall().0);
+        *task = (!due.is_empty()).then(|| tokio::spawn(run(node.clone(), due)));
+    }
+}
+
+async fn end_policies(node: Node, due: Vec<MetadataChange>) {
+    let mut must_retry = false;
+    for change in due {
+        must_retry |= !end_unless_loss(&node, change).await;
+    }
+    drop(node);
+    if must_retry {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Stops at a failure, which leaves the rest to the next tick.
+async fn end_pauses(node: Node, due: Vec<MetadataChange>) {
+    for change in due {
+        if !apply_as_broker(&node, &change).await {
             return;
         }
-        let due = node.engine.metadata.read().due_policy_ends(clock::wall().0);
-        let node = (!due.is_empty()).then(|| node.clone());
-        self.task = node.map(|node| {
-            tokio::spawn(async move {
-                let mut must_retry = false;
-                for change in due {
-                    must_retry |= !end_unless_loss(&node, change).await;
-                }
-                drop(node);
-                if must_retry {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-            })
-        });
     }
+}
+
+/// Returns whether the change was applied.
+async fn apply_as_broker(node: &Node, change: &MetadataChange) -> bool {
+    let end = node.apply_unprepared(change, None);
+    AuditScope::new(Actor::BROKER).run(end).await.is_ok()
 }
 
 /// Returns whether the policy has ended.
 async fn end_unless_loss(node: &Node, change: MetadataChange) -> bool {
     match first_loss(node, &change).await {
-        Some(None) => {
-            let end = node.apply_unprepared(&change, None);
-            AuditScope::new(Actor::BROKER).run(end).await.is_ok()
-        }
+        Some(None) => apply_as_broker(node, &change).await,
         Some(Some(loss)) => {
             if let MetadataChange::EndPolicy { name, .. } = &change {
                 tracing::debug!(policy = &**name, %loss, "a policy stays beyond its end time");
