@@ -38,6 +38,7 @@ mod quorum_rules;
 mod redrive;
 mod reload;
 mod request_options;
+mod retry_controls;
 mod scripts;
 mod search_limits;
 mod shovel_buffers;

@@ -65,6 +65,7 @@ mod replaced_queues;
 mod replicas;
 mod resize;
 mod retries;
+mod retry_controls;
 mod same_answer;
 mod scenario;
 mod scrub;

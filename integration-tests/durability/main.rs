@@ -11,6 +11,7 @@ mod interrupted;
 mod load;
 mod migration;
 mod oracle;
+mod pause_ends;
 mod paused;
 mod requeue_storm;
 mod restart;

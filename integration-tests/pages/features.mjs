@@ -58,6 +58,7 @@ export async function aQueueIsPausedAndDeletedByKeyboard({ ui, broker }) {
   await ui.sees(/^1 of \d+ match$/);
   await activate(ui.find('link', HOSTILE_NAME));
   await activate(ui.find('button', 'Pause'));
+  await activate(ui.find('button', 'Pause', ui.dialog));
   await ui.find('button', 'Resume').waitFor();
   assert.equal((await broker.api('GET', own)).state, 'paused');
   // The button has kept the focus through the refresh.

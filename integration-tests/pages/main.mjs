@@ -13,6 +13,7 @@ import * as links from './links.mjs';
 import * as maintenance from './maintenance.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
 import { assertFitsAPhone } from './overflow.mjs';
+import * as queueControls from './queue-controls.mjs';
 import { stage } from './scene.mjs';
 import * as tour from './tour.mjs';
 import * as troubleshooting from './troubleshooting.mjs';
@@ -51,6 +52,7 @@ const TESTS = only ? [features.loginRefusesAWrongPassword, ...INCIDENTS] : [
   features.loginRefusesAWrongPassword,
   features.hostileNamesAndBodiesStayText,
   features.aQueueIsPausedAndDeletedByKeyboard,
+  queueControls.aPauseGetsAnEndAndAWaitingMessageIsRetried,
   features.aStreamIsDeclaredAndBrowsedFromAnOffset,
   features.groupsAreListedAndAScheduledMessageIsDiscarded,
   features.listsHavePagesColumnsAndBulkActions,

@@ -534,6 +534,14 @@ impl Channel {
         self.send(&request::basic_nack(delivery.tag, false, true));
     }
 
+    /// Chooses when a delivery is retried, and requeues it. `when` is a value of `Retry-After`.
+    #[track_caller]
+    pub fn retry_after(&self, delivery: &Delivery, when: &str) {
+        let tag = Properties::default().header("delivery-tag", delivery.tag.cast_signed());
+        self.publish(&Publication::new("sluicemq.retry-after", "", when).with(tag));
+        self.requeue(delivery);
+    }
+
     /// Rejects one delivery without requeue.
     #[track_caller]
     pub fn discard(&self, delivery: &Delivery) {

@@ -12,6 +12,7 @@ mod local_node;
 mod native;
 mod policies;
 mod publishing;
+mod queue_controls;
 mod rabbitmqadmin;
 mod rabbitmqadmin_1;
 mod rabbitmqctl;
