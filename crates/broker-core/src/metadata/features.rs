@@ -46,6 +46,17 @@ impl Metadata {
         self.features.contains(&feature)
     }
 
+    /// Checks that a feature is enabled. `what` names the request that needs it.
+    ///
+    /// # Errors
+    /// `UpgradeUnfinished`.
+    pub fn require_feature(&self, feature: Feature, what: &str) -> Result<()> {
+        if self.has_feature(feature) {
+            return Ok(());
+        }
+        Err(Refusal::UpgradeUnfinished { what: what.into() })
+    }
+
     /// Returns the changes that are still needed to reach the rules and features of this release, in
     /// the order in which they must be logged.
     pub fn due_upgrades(&self) -> Vec<MetadataChange> {
