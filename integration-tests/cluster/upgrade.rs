@@ -259,6 +259,20 @@ impl Cluster {
             expect_in_order(&self.streamed, || reading.expect_delivery().text());
         }
         self.expect_flag(state);
+        self.expect_no_ignored_filter(running);
+    }
+
+    /// Checks that no node passes a filter to a leader that might not know it.
+    fn expect_no_ignored_filter(&self, running: &[u64]) {
+        if !self.nodes.iter().any(Node::runs_previous) {
+            return;
+        }
+        let request = json!({"to": {"queue": "out"}, "filter": {"type": "none"}});
+        for &number in running {
+            let http = self.node(number).http();
+            let answer = http.send("POST", "/api/queues/%2F/backlog/redrive", Some(&request));
+            assert_eq!(answer.status, 400, "node {number}: {}", answer.text);
+        }
     }
 
     /// Checks that the flag is off while a node has the previous release, even one that is down, and

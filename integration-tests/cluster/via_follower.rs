@@ -4,7 +4,9 @@
 use integration_tests::request::queue_delete_if_empty;
 use integration_tests::stream::start_reading;
 use integration_tests::wire::Method;
-use integration_tests::{Channel, ConsumerSpec, Properties, Publication, QueueSpec, print_note};
+use integration_tests::{
+    Channel, ConsumerSpec, Properties, Publication, QueueSpec, expect_soon, print_note,
+};
 use serde_json::json;
 
 use crate::host::Machines;
@@ -136,6 +138,41 @@ fn messages_are_browsed_and_moved_through_any_node() {
     let shown = |path| http.get(&format!("/api/queues/%2F/{path}"));
     assert_eq!(shown("target/peek").as_array().map(Vec::len), Some(2));
     assert!(shown("q/unacked").to_string().contains("worker"));
+}
+
+#[test]
+fn a_redrive_keeps_its_filter_and_its_priorities_across_a_change_of_leader() {
+    let cluster = TestCluster::start();
+    let (leading, _) = leader_and_follower(&cluster, "dead");
+    leading.declare(&QueueSpec::durable("target"));
+    for (text, priority, kind) in [
+        ("a", 1, "bill"),
+        ("b", 9, "news"),
+        ("c", 5, "bill"),
+        ("d", 7, "bill"),
+    ] {
+        let properties = Properties {
+            kind: Some(kind.to_owned()),
+            ..Properties::persistent().priority(priority)
+        };
+        assert!(leading.publish_confirmed(&Publication::to_queue("dead", text).with(properties)));
+    }
+    let followers = others(cluster.leader("dead", 1));
+    let (http, path) = (cluster.http(followers[0]), "/api/queues/%2F/dead/redrive");
+    let mut request = json!({"to": {"queue": "target"}, "filter": {"type": "bill"}, "limit": 1});
+    // The filter is refused until the new cluster has enabled its features.
+    let peek = "/api/queues/%2F/dead/peek?type=bill";
+    expect_soon("its status", &200, || http.status(peek));
+    let first = http.post(path, &request);
+    cluster.move_leader("dead", followers[1], 1);
+    expect_soon("the leader", &followers[1], || {
+        cluster.leader("dead", followers[0])
+    });
+    expect_soon("its status", &200, || http.status(peek));
+    request["cursor"] = first["cursor"].clone();
+    request["limit"] = json!(10);
+    assert_eq!(http.post(path, &request)["moved"], 2);
+    assert_eq!(leading.take_all("target"), ["d", "c", "a"]);
 }
 
 #[test]

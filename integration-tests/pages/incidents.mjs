@@ -51,7 +51,7 @@ async function runClient({ nodes }, name, work) {
  * @param {Operator} ui
  * @param {string} queue
  */
-async function openQueue(ui, queue) {
+export async function openQueue(ui, queue) {
   await ui.goTo('Queues');
   await ui.follow(queue, queue);
 }

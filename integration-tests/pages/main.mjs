@@ -71,6 +71,7 @@ const TESTS = only ? [features.loginRefusesAWrongPassword, ...INCIDENTS] : [
   links.aShovelIsAddedPausedResumedRestartedAndDeleted,
   links.aFailedFederationLinkShowsItsReasonAndNoPassword,
   troubleshooting.aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven,
+  troubleshooting.deadLettersAreFilteredAndRedrivenByPriority,
   ...INCIDENTS,
   maintenance.theHeaderNamesTheClusterAndChoosesTheVirtualHost,
   maintenance.aBackupIsDownloaded,

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { eventually } from './broker.mjs';
+import { openQueue } from './incidents.mjs';
 import { CAPACITY, EXHAUSTED, HOSTILE_REASON, INVOICES, ORDERS, PREFETCH, REJECTED, failPayments } from './scene.mjs';
 
 /** @import { Operator } from './operator.mjs' */
@@ -182,4 +183,44 @@ export async function aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven({ ui, 
   await ui.press('Close dialog', ui.dialog);
   await eventually(async () => assert.equal((await broker.api('GET', 'queues/%2F/refunds')).messages_ready, 1));
   await isResolved(ui, 'Dead letters waiting');
+}
+
+/** @type {Test} */
+export async function deadLettersAreFilteredAndRedrivenByPriority({ ui, broker, scene: { channel } }) {
+  const classic = { 'x-queue-type': 'classic' };
+  await channel.assertQueue('letters.dead', { arguments: classic });
+  await channel.assertQueue('letters', { arguments: classic, deadLetterExchange: '', deadLetterRoutingKey: 'letters.dead' });
+  for (const [priority, type] of /** @type {const} */ ([[0, 'bill'], [9, 'news'], [5, 'bill']])) {
+    channel.sendToQueue('letters', Buffer.from(`${type} ${priority}`), { priority, type });
+    await channel.waitForConfirms();
+    channel.reject(await channel.get('letters'), false);
+  }
+  await eventually(async () => assert.equal((await broker.api('GET', 'queues/%2F/letters.dead/peek')).length, 3));
+  await openQueue(ui, 'letters.dead');
+  await ui.openTab('Dead letters');
+  const messages = ui.find('list', 'Messages').locator('> li');
+  for (const [values, count] of /** @type {const} */ ([
+    [{ Priority: 0 }, 1],
+    [{ Priority: '', 'Original routing key': 'letters.dead' }, 0],
+    [{ Type: 'bill', 'Original routing key': 'letters' }, 2],
+  ])) {
+    await ui.fill(values);
+    await ui.press('Filter');
+    await eventually(async () => assert.equal(await messages.count(), count));
+  }
+
+  await ui.press('Redrive…');
+  await ui.sees('Original routing key', ui.dialog);
+  // This rate takes one request for each message.
+  await ui.fill({ 'Messages per second': 1 }, ui.dialog);
+  await ui.press('Redrive', ui.dialog);
+  await ui.sees('2 messages moved', ui.dialog);
+  await ui.sees('Finished.', ui.dialog);
+  await ui.press('Close dialog', ui.dialog);
+  /** @type {{message: {payload: string}}[]} */
+  const rows = await broker.api('GET', 'queues/%2F/letters/peek');
+  assert.deepEqual(rows.map(({ message }) => message.payload), ['bill 5', 'bill 0']);
+  await ui.goTo('Overview');
+  await channel.deleteQueue('letters');
+  await channel.deleteQueue('letters.dead');
 }

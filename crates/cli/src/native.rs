@@ -76,7 +76,7 @@ pub(crate) enum Command {
     Find(find::Find),
     /// Move messages to another queue or exchange.
     Move(redrive::Move),
-    /// Send dead-lettered messages back to where they came from.
+    /// Send dead-lettered messages back to where they came from, higher priorities first.
     Redrive(redrive::Redrive),
     /// Remove chosen messages for good, including scheduled and delayed ones.
     Discard(discard::Discard),

@@ -17,6 +17,10 @@ pub struct MoveBatch {
     /// Examine only entries after this one: the `last_entry` of the previous batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<u64>,
+    /// The `cursor` of the previous batch of a redrive. With `after` alone, a redrive continues in the
+    /// queue's order instead of by priority.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
     /// Examine only entries up to this one: the `newest_entry` of the first batch. Without it,
     /// messages that are dead-lettered again meanwhile are moved again.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -95,6 +99,15 @@ pub struct MessageSelector {
     /// The `correlation_id` property.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub correlation_id: Option<String>,
+    /// The `priority` property.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u8>,
+    /// The `type` property.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub message_type: Option<String>,
+    /// The routing key. For a dead letter, it is the one from before it was last dead-lettered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routing_key: Option<String>,
     /// The key in a queue with deduplication. Its messages are found without a scan.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deduplication_key: Option<String>,
@@ -114,9 +127,12 @@ pub struct MoveReport {
     /// Messages that were unroutable, that the destination rejected, or whose queue is gone; they stay
     /// in the source queue.
     pub refused: u64,
-    /// The last entry examined.
+    /// The entry up to which all messages have been examined.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_entry: Option<u64>,
+    /// Where a redrive by priority continues, if there is more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
     /// The queue's newest entry when the batch began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_entry: Option<u64>,

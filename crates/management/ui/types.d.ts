@@ -377,6 +377,9 @@ export interface MessageFilter {
   older_than_ms?: number;
   newer_than_ms?: number;
   message_id?: string;
+  priority?: number;
+  type?: string;
+  routing_key?: string;
 }
 export interface DiscardReport {
   examined: number;
@@ -392,6 +395,7 @@ export interface MoveReport {
   moved: number;
   refused: number;
   last_entry?: number;
+  cursor?: string;
   newest_entry?: number;
   more: boolean;
   reasons?: string[];

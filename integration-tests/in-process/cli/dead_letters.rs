@@ -44,3 +44,33 @@ fn no_policy_is_shown_for_the_default_dead_letter_queue() {
     assert!(why("work").starts_with("policy: bound\n"));
     assert!(why("sluicemq.dead-letters").starts_with("policy: none\n"));
 }
+
+#[test]
+fn a_redrive_follows_priorities_and_its_filters() {
+    let server = TestServer::start();
+    server.run("declare queue dead --type quorum").ok();
+    server.run("declare queue work --type classic").ok();
+    for (priority, kind) in [
+        (1, "bill"),
+        (2, "bill"),
+        (9, "news"),
+        (7, "bill"),
+        (5, "bill"),
+    ] {
+        let properties = format!("--property priority={priority} --property type={kind}");
+        server
+            .run(&format!("publish -k dead {properties} {kind}{priority}"))
+            .ok();
+    }
+    let redrive = |options: &str| {
+        server
+            .run(&format!("redrive dead --to work {options}"))
+            .ok()
+    };
+    assert_eq!(redrive("--routing-key other"), "0 of 5 messages moved\n");
+    assert_eq!(redrive("--priority 2"), "1 of 5 messages moved\n");
+    assert_eq!(redrive("--type bill --limit 2"), "2 of 3 messages moved\n");
+    assert_eq!(redrive("--routing-key dead"), "2 of 2 messages moved\n");
+    let arrived = server.run("consume work --until-empty -o name").ok();
+    assert_eq!(arrived, "bill2\nbill7\nbill5\nnews9\nbill1\n");
+}

@@ -42,6 +42,16 @@ pub(super) struct MessageSelection {
     /// Select only messages with this correlation_id property.
     #[arg(long, value_name = "ID")]
     correlation_id: Option<String>,
+    /// Select only messages with this priority property.
+    #[arg(long, value_name = "NUMBER")]
+    priority: Option<u8>,
+    /// Select only messages with this type property.
+    #[arg(long = "type", value_name = "TYPE")]
+    message_type: Option<String>,
+    /// Select only messages with this routing key; for a dead letter, the key from before it was
+    /// dead-lettered.
+    #[arg(long, value_name = "KEY")]
+    routing_key: Option<String>,
     /// Select only messages with this key, in a queue with deduplication.
     #[arg(long, value_name = "KEY")]
     deduplication_key: Option<String>,
@@ -63,6 +73,9 @@ impl MessageSelection {
             reason: self.reason.clone(),
             message_id: self.message_id.clone(),
             correlation_id: self.correlation_id.clone(),
+            priority: self.priority,
+            message_type: self.message_type.clone(),
+            routing_key: self.routing_key.clone(),
             deduplication_key: self.deduplication_key.clone(),
             died_in: self.died_in.clone(),
             application_reason: self.application_reason.clone(),
@@ -104,7 +117,7 @@ pub(crate) struct Move {
     selection: MessageSelection,
 }
 
-/// Send dead-lettered messages back to where they came from.
+/// Send dead-lettered messages back to where they came from, higher priorities first.
 #[derive(Args, Debug)]
 pub(crate) struct Redrive {
     /// Dead-letter queue to take the messages from.
@@ -199,6 +212,7 @@ fn move_messages(
         bar.inc(part.examined);
         // A message that is dead-lettered again must not be moved again.
         request.until = request.until.or(part.newest_entry);
+        request.cursor.clone_from(&part.cursor);
         let more = part.more;
         add(&mut sum, part);
         if !more {

@@ -205,3 +205,83 @@ async fn a_redrive_publishes_to_an_exchange_only_what_a_delayed_exchange_has_not
         admin.remove("/api/queues/%2F/dead/contents").await;
     }
 }
+
+/// Declares `q`, and `dead` with one dead letter of `q` for each priority, type and original key.
+async fn with_dead_letters(admin: &Http, messages: &[(u8, &str, &str)]) {
+    admin.declare_plain("dead").await;
+    admin.declare_plain("q").await;
+    for (priority, kind, key) in messages {
+        let death = json!({"queue": "q", "exchange": "amq.topic", "routing-keys": [key]});
+        let properties =
+            json!({"priority": priority, "type": kind, "headers": {"x-death": [death]}});
+        publish(admin, "amq.default", "dead", properties).await;
+    }
+}
+
+#[tokio::test]
+async fn every_route_with_a_filter_selects_by_priority_type_and_original_key() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let messages = [
+        (0, "news", "a"),
+        (5, "bill", "a"),
+        (5, "news", "b"),
+        (9, "news", "a"),
+    ];
+    with_dead_letters(&admin, &messages).await;
+    for (query, filter, count) in [
+        ("priority=0", json!({"priority": 0}), 1),
+        ("priority=5", json!({"priority": 5}), 2),
+        ("type=news", json!({"type": "news"}), 3),
+        (
+            "type=news&routing_key=a",
+            json!({"type": "news", "routing_key": "a"}),
+            2,
+        ),
+        ("routing_key=dead", json!({"routing_key": "dead"}), 0),
+    ] {
+        let rows = admin
+            .get_json(&format!("/api/queues/%2F/dead/peek?{query}"))
+            .await;
+        assert_eq!(rows.as_array().map(Vec::len), Some(count), "{query}");
+        for route in ["redrive", "move", "discard"] {
+            let mut body = json!({"filter": filter, "dry_run": true});
+            if route == "move" {
+                body["to"] = json!({"queue": "q"});
+            }
+            let report = admin
+                .post_json(&format!("/api/queues/%2F/dead/{route}"), body)
+                .await;
+            let counts = json!([report["matched"], report["examined"]]);
+            assert_eq!(counts, json!([count, 4]), "{route} {query}");
+        }
+    }
+    for body in [
+        json!({"filter": {"priority": 256}}),
+        json!({"filter": {"type": "t".repeat(256)}}),
+        json!({"filter": {"routing_key": "k".repeat(256)}}),
+        json!({"cursor": "nonsense"}),
+    ] {
+        admin
+            .expect_post(400, "/api/queues/%2F/dead/redrive", body)
+            .await;
+    }
+    assert_eq!(peek(&admin, "dead").await.len(), 4);
+}
+
+#[tokio::test]
+async fn a_redrive_that_continues_without_its_cursor_leaves_nothing_behind() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    with_dead_letters(&admin, &[(1, "t", "a"), (5, "t", "b"), (9, "t", "c")]).await;
+    let path = "/api/queues/%2F/dead/redrive";
+    let first = admin.post_json(path, json!({"limit": 1})).await;
+    assert!(first["last_entry"].is_u64(), "{first}");
+    let rest = admin
+        .post_json(path, json!({"after": first["last_entry"]}))
+        .await;
+    assert_eq!(rest["more"], false, "{rest}");
+    let rows = peek(&admin, "q").await;
+    let keys = Value::from_iter(rows.iter().map(|row| row["message"]["routing_key"].clone()));
+    assert_eq!(keys, json!(["c", "a", "b"]));
+}

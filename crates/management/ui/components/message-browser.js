@@ -88,10 +88,12 @@ export const AGE_FIELD = ['age', 'Age', { choices: [
 
 /**
  * Converts the values of the filter form to the API's filter.
- * @param {Record<string, string>} values
+ * @param {Record<string, any>} values
  * @returns {MessageFilter}
  */
-function filterOf({ reason, died_in: diedIn, application_reason: applicationReason, header, age, message_id: id }) {
+function filterOf({
+  reason, died_in: diedIn, application_reason: applicationReason, priority, type, routing_key: key, header, age, message_id: id,
+}) {
   const separator = header?.indexOf('=');
   if (header && separator < 1) {
     throw new Refusal(0, { reason: 'Header: expected a name and a value, such as tenant=shop' });
@@ -102,6 +104,9 @@ function filterOf({ reason, died_in: diedIn, application_reason: applicationReas
     ...(id && { message_id: id }),
     ...(diedIn && { died_in: diedIn }),
     ...(applicationReason && { application_reason: applicationReason }),
+    ...(priority !== undefined && { priority }),
+    ...(type && { type }),
+    ...(key && { routing_key: key }),
     ...(header && { headers: { [header.slice(0, separator)]: header.slice(separator + 1) } }),
     ...(bound && { [bound]: Number(ms) }),
   };

@@ -43,6 +43,8 @@ async function* batches(address, { limit, ...request }) {
   let report;
   /** @type {number | undefined} */
   let after;
+  /** @type {string | undefined} */
+  let cursor;
   /**
    * The newest message at the start. Without this bound, messages that are dead-lettered again would
    * keep the loop going.
@@ -53,8 +55,9 @@ async function* batches(address, { limit, ...request }) {
     // With a rate, a request moves a second's worth, so that the progress is current and Stop is quick.
     const most = Math.min((limit ?? Infinity) - totals.matched, request.rate ?? Infinity);
     const remaining = Number.isFinite(most) ? most : undefined;
-    report = /** @type {MoveReport} */ (await post(address, { ...request, after, until, limit: remaining }));
+    report = /** @type {MoveReport} */ (await post(address, { ...request, after, cursor, until, limit: remaining }));
     after = report.last_entry ?? after;
+    cursor = report.cursor;
     until ??= report.newest_entry;
     for (const key of /** @type {const} */ (['examined', 'matched', 'moved', 'refused'])) {
       totals[key] += report[key];
@@ -100,6 +103,9 @@ export function scopeOf(filter, entries) {
     Reason: filter.reason,
     From: filter.died_in,
     'Application’s reason contains': filter.application_reason,
+    Priority: filter.priority,
+    Type: filter.type,
+    'Original routing key': filter.routing_key,
     Headers: filter.headers,
     'Message ID': filter.message_id,
     'Older than': filter.older_than_ms && duration(filter.older_than_ms),
@@ -170,7 +176,7 @@ export function openMoveDialog(verb, { vhost, name }, filter, entries, onMoved) 
   }
 
   const dialog = openDialog(`${verb} messages of ${name}`,
-    note(verb === 'Redrive' && 'Each dead letter returns to the queue that it was dead-lettered from. ',
+    note(verb === 'Redrive' && 'Each dead letter returns to the queue that it was dead-lettered from, higher priorities first. ',
       'A message leaves this queue only after its destination has confirmed it.'),
     scopeOf(filter, entries),
     bareForm([DRY_RUN, verb], verb === 'Move' ? [...TARGET_FIELDS, ...BOUND_FIELDS] : BOUND_FIELDS, submit),

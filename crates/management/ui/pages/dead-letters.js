@@ -35,6 +35,9 @@ export function deadLetterParts(queue) {
     ['reason', 'Reason', { choices: [['', 'any'], ...DEATH_REASONS] }],
     ['died_in', 'From queue'],
     ['application_reason', 'Application’s reason', { placeholder: 'contains' }],
+    ['priority', 'Priority', { type: 'number', min: 0, max: 255, placeholder: 'any' }],
+    ['type', 'Type'],
+    ['routing_key', 'Original routing key'],
     HEADER_FIELD,
     AGE_FIELD,
   ], ['Redrive', 'Move'], () => summary.reload());

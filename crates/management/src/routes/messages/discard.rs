@@ -159,6 +159,7 @@ fn parse_request(flags: &Flags, mut body: Body) -> Result<MoveBatch> {
         to: None,
         filter,
         after,
+        cursor: None,
         until,
         entries,
         limit,
@@ -224,7 +225,8 @@ async fn run_batch(
 
 /// Returns the report of a dry run, and the entries that match.
 fn select(api: &Api, queue: QueueId, request: &MoveBatch) -> Result<(DiscardReport, Vec<u64>)> {
-    let found = selection::candidates(api, queue, request)?;
+    let count = selection::messages_max(request);
+    let found = selection::candidates(api, queue, request, 0..=u64::MAX, count)?;
     let mut report = DiscardReport {
         dry_run: request.dry_run,
         newest_entry: found.newest_entry,
@@ -275,6 +277,7 @@ fn content_matches(filter: &MessageSelector, message: &QueuedMessage) -> bool {
         matches(
             filter,
             &properties,
+            view.routing_key,
             LastDeath::of(&properties).as_ref(),
             wall_ms(),
         )

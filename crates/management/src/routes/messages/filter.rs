@@ -1,11 +1,15 @@
 //! Filters messages: dead letters by the reason, queue and time of their last dead-lettering, and
-//! any message by its headers and ids. A deduplication key is looked up by `selection`.
+//! any message by its headers, properties and routing key. A deduplication key is looked up by
+//! `selection`.
 
-use amqp::{Properties, Value};
+use std::borrow::Cow;
+
+use amqp::{Properties, SHORT_STRING_BYTES_MAX, Value};
+use broker::RoutingKey;
 use management_api::MessageSelector;
 use serde_json::Map;
 
-use crate::error::Result;
+use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
 use crate::render;
 
@@ -42,6 +46,14 @@ impl LastDeath {
     }
 }
 
+/// Returns the routing key that a message had before its last dead-lettering, if there was one.
+pub(super) fn original_key<'a>(key: RoutingKey<'a>, death: Option<&'a LastDeath>) -> Cow<'a, [u8]> {
+    match death {
+        Some(death) => key.bytes_of_last_death(&death.routing_key),
+        None => key.bytes(),
+    }
+}
+
 /// Returns a number from an entry of a dead-letter header, or 0 if it has none.
 pub(super) fn number_in(entry: &amqp::Table, key: &str) -> u64 {
     let number = entry.get(key).and_then(Value::as_i64);
@@ -66,16 +78,23 @@ pub(super) fn application_reason(properties: &Properties<'_>) -> Option<String> 
 pub(super) fn matches(
     filter: &MessageSelector,
     properties: &Properties<'_>,
+    routing_key: RoutingKey<'_>,
     death: Option<&LastDeath>,
     now_ms: u64,
 ) -> bool {
-    let has_id = |wanted: &Option<String>, id: Option<&[u8]>| {
+    let is_equal = |wanted: &Option<String>, found: Option<&[u8]>| {
         wanted
             .as_ref()
-            .is_none_or(|wanted| id == Some(wanted.as_bytes()))
+            .is_none_or(|wanted| found == Some(wanted.as_bytes()))
     };
-    if !has_id(&filter.message_id, properties.message_id())
-        || !has_id(&filter.correlation_id, properties.correlation_id())
+    if !is_equal(&filter.message_id, properties.message_id())
+        || !is_equal(&filter.correlation_id, properties.correlation_id())
+        || !is_equal(&filter.message_type, properties.type_())
+        || !is_equal(
+            &filter.routing_key,
+            Some(&*original_key(routing_key, death)),
+        )
+        || (filter.priority.is_some() && filter.priority != properties.priority())
     {
         return false;
     }
@@ -126,7 +145,7 @@ pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageSelector> {
     for pair in query.all("header") {
         let Some((name, value)) = pair.split_once('=') else {
             let reason = serde_json::json!(["not_a_header", pair]);
-            return Err(crate::error::ApiError::bad_request(reason));
+            return Err(ApiError::bad_request(reason));
         };
         // Use the value as JSON if it parses, and otherwise as a string.
         let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
@@ -141,8 +160,34 @@ pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageSelector> {
         newer_than_ms: query.number("newer_than_ms")?,
         message_id: text("message_id"),
         correlation_id: text("correlation_id"),
+        priority: query.number("priority")?,
+        message_type: text("type"),
+        routing_key: text("routing_key"),
         deduplication_key: None,
     })
+}
+
+/// Refuses a type or a routing key that no message can have.
+pub(super) fn check_lengths(filter: &MessageSelector) -> Result<()> {
+    for (name, text) in [
+        ("type", &filter.message_type),
+        ("routing_key", &filter.routing_key),
+    ] {
+        if text
+            .as_ref()
+            .is_some_and(|text| text.len() > SHORT_STRING_BYTES_MAX)
+        {
+            return Err(ApiError::bad_request(format!(
+                "the filter's '{name}' may have at most {SHORT_STRING_BYTES_MAX} bytes"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the filter has a condition that a node of 0.5.0 does not know.
+pub(super) fn needs_upgrade(filter: &MessageSelector) -> bool {
+    filter.priority.is_some() || filter.message_type.is_some() || filter.routing_key.is_some()
 }
 
 /// Returns whether the filter has no conditions.
@@ -177,14 +222,25 @@ mod tests {
         ]
         .into_iter()
         .collect();
-        PropertiesBuilder::new().headers(&headers).build()
+        PropertiesBuilder::new()
+            .headers(&headers)
+            .priority(5)
+            .type_("invoice")
+            .build()
     }
 
     fn passes(filter: MessageSelector) -> bool {
         let block = dead_letter();
         let properties = Properties::trusted(&block);
         let death = LastDeath::of(&properties);
-        matches(&filter, &properties, death.as_ref(), DIED_AT_MS + 60_000)
+        let key = RoutingKey::new(b"dead");
+        matches(
+            &filter,
+            &properties,
+            key,
+            death.as_ref(),
+            DIED_AT_MS + 60_000,
+        )
     }
 
     #[test]
@@ -219,6 +275,23 @@ mod tests {
             ..by_reason("rejected")
         };
         assert!(passes(containing("such")) && !passes(containing("customer")));
+    }
+
+    #[test]
+    fn the_priority_the_type_and_the_original_key_are_conditions_that_need_the_upgrade() {
+        for (condition, is_met) in [
+            (json!({"priority": 5}), true),
+            (json!({"priority": 0}), false),
+            (json!({"type": "invoice"}), true),
+            (json!({"type": "inv"}), false),
+            (json!({"routing_key": "new.eu"}), true),
+            (json!({"routing_key": "dead"}), false),
+        ] {
+            let filter: MessageSelector = serde_json::from_value(condition.clone()).expect("valid");
+            assert!(needs_upgrade(&filter), "{condition}");
+            assert_eq!(passes(filter), is_met, "{condition}");
+        }
+        assert!(!needs_upgrade(&MessageSelector::default()));
     }
 
     #[test]

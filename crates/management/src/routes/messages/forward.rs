@@ -8,14 +8,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker::admin::MessageStateFilter;
 use broker_core::Refusal;
-use broker_core::metadata::QueueRecord;
+use broker_core::metadata::{Feature, QueueRecord};
 use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
 
 use super::delayed::{self, readable_store};
 use super::discard::{self, DiscardSource};
-use super::{browse, check_session_access, death_summary, groups, move_messages, peek};
+use super::{browse, check_session_access, death_summary, filter, groups, move_messages, peek};
 use crate::cluster::peers::delegation::{self, Delegation};
 use crate::cluster::peers::{self, QueueOperation, QueueOperationKind, queries};
 use crate::error::{ApiError, Result};
@@ -50,6 +50,7 @@ pub(super) async fn run_on(
     api: Api,
     query: ListQuery,
 ) -> Result<Response> {
+    check_filter(&operation.work, &api, &query)?;
     let Some(node) = node else {
         return run_locally(operation, api, query).await;
     };
@@ -60,6 +61,35 @@ pub(super) async fn run_on(
     let (status, body) = peers::ask(&api, node, queries::Forward { operation, query }).await?;
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
     Ok((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+/// Refuses an invalid filter, and what a leader that still runs 0.5.0 would ignore or fail to read.
+fn check_filter(work: &QueueOperationKind, api: &Api, query: &ListQuery) -> Result<()> {
+    let from_query;
+    let (selector, has_cursor) = match work {
+        QueueOperationKind::Peek | QueueOperationKind::Unacked => {
+            from_query = filter::filter_from_query(query)?;
+            (&from_query, false)
+        }
+        QueueOperationKind::Move(request)
+        | QueueOperationKind::Discard(request)
+        | QueueOperationKind::DiscardDelayed(request) => {
+            (&request.filter, request.cursor.is_some())
+        }
+        QueueOperationKind::Deaths | QueueOperationKind::Groups => return Ok(()),
+    };
+    filter::check_lengths(selector)?;
+    let what = if filter::needs_upgrade(selector) {
+        "a filter by priority, type or routing key"
+    } else if has_cursor {
+        "the cursor of a redrive"
+    } else {
+        return Ok(());
+    };
+    if api.broker().metadata().has_feature(Feature::SafeDefaults) {
+        return Ok(());
+    }
+    Err(Refusal::UpgradeUnfinished { what: what.into() }.into())
 }
 
 /// Runs an operation that a peer forwarded. Returns the HTTP status and the body, or `None` if the

@@ -1,7 +1,8 @@
 //! Routes that move messages to another queue or exchange, or redrive dead letters to their origin.
 //!
 //! One request handles a bounded part of the queue, and the client continues from the `last_entry`
-//! of the report.
+//! and the `cursor` of the report. A move goes in the queue's order and a redrive by priority, as
+//! [`Walk`] describes.
 //!
 //! A message is first held in its source queue, so that no consumer can receive it. A copy is then
 //! published, and the original is removed only after every target has confirmed the copy. The
@@ -15,15 +16,16 @@ use axum::response::Response;
 use broker::admin::{AuditScope, MessageState, QueuedMessage};
 use broker_core::VhostName;
 use broker_core::audit::Action;
-use broker_core::metadata::{QueueId, QueueRecord};
-use broker_core::moves::{self, Origin};
+use broker_core::metadata::{Feature, QueueId, QueueRecord};
+use broker_core::moves::{self, Origin, Visit, Walk};
 use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget, MovedAddress};
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::filter::{LastDeath, matches};
+use super::filter::{LastDeath, matches, original_key};
 use super::forward;
-use super::selection::{self, Candidates, DURATION_MAX};
+use super::selection::{self, DURATION_MAX, MESSAGES_MAX};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::wall_ms;
@@ -60,6 +62,8 @@ pub(super) fn paths() -> RouteTable {
 const BATCH_BYTES: usize = 4 << 20;
 /// A message is in memory three times: as it was read, as a copy, and on its way to its target.
 const BATCH_COPIES: usize = 3;
+/// The time after which a request lists no further messages.
+const LISTING_TIME_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of sample messages in a dry run's report.
 const SAMPLES_MAX: usize = 20;
 const IN_PROGRESS: &str = "messages that are unacknowledged, wait for a delayed retry or are being \
@@ -76,6 +80,11 @@ async fn move_messages(
     if request.to.is_none() {
         return Err(ApiError::missing_keys(&["to"]));
     }
+    if request.cursor.is_some() {
+        return Err(ApiError::bad_request(
+            "'cursor' applies only to a redrive; continue a move with 'after'",
+        ));
+    }
     let mut operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
     operation.address = address;
     forward::run(operation, api, ListQuery::default()).await
@@ -88,7 +97,15 @@ async fn redrive(
     flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (request, address) = parse_request(&flags, body)?;
+    let (mut request, address) = parse_request(&flags, body)?;
+    let is_first_batch = request.after.is_none() && request.cursor.is_none();
+    // Messages of one priority need one pass, and a leader that runs 0.5.0 can make no other.
+    if is_first_batch
+        && request.filter.priority.is_none()
+        && api.broker().metadata().has_feature(Feature::SafeDefaults)
+    {
+        request.cursor = Walk::by_priority().cursor();
+    }
     let mut operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
     operation.address = address;
     forward::run(operation, api, ListQuery::default()).await
@@ -184,6 +201,20 @@ struct MoveJob {
     is_by_administrator: bool,
 }
 
+/// What a request has done so far.
+struct Progress {
+    walk: Walk,
+    report: MoveReport,
+    /// The most messages that the request may take.
+    limit: u64,
+}
+
+impl Progress {
+    fn is_at_limit(&self) -> bool {
+        self.report.matched >= self.limit
+    }
+}
+
 /// The error is the reason why a message stays in its queue.
 type OrStays<T> = std::result::Result<T, String>;
 
@@ -195,49 +226,85 @@ struct SelectedMessage {
 }
 
 impl MoveJob {
-    /// Moves the next messages, in batches that are bounded by bytes.
+    /// Moves the next messages, until the walk ends or the request reaches one of its bounds.
     async fn run(self, caller: &Caller) -> Result<MoveReport> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
-        let request = &part.request;
-        let (listing, queue) = (part.clone(), part.record.id);
-        let Candidates {
-            messages,
-            newest_entry,
-            is_partial,
-        } = run_blocking(move || selection::candidates(&listing.api, queue, &listing.request))
-            .await?;
-        let mut listed = VecDeque::from(messages);
-        let listed_count = listed.len();
-        let mut outcome = MoveReport {
-            dry_run: request.dry_run,
-            newest_entry,
-            ..MoveReport::default()
-        };
+        let (request, queue) = (&part.request, part.record.id);
+        let walk = request
+            .cursor
+            .as_deref()
+            .map_or(Some(Walk::default()), Walk::from_cursor);
         let limit = request.limit.unwrap_or(u64::MAX);
-        while !listed.is_empty() && outcome.matched < limit && begun.elapsed() < DURATION_MAX {
-            let (batch, bytes) = next_batch(&mut listed);
-            let memory = part.api.memory().reservation();
-            memory.resize(BATCH_COPIES * bytes).await?;
-            let looking = part.clone();
-            let (updated, chosen) =
-                run_blocking(move || Ok(looking.select_batch(batch, outcome))).await?;
-            outcome = updated;
-            if request.dry_run {
-                let chosen = part.permitted(caller, chosen, &mut outcome).await?;
-                let samples = &mut outcome.samples;
-                let capacity = SAMPLES_MAX - samples.len();
-                samples.extend(chosen.iter().take(capacity).map(sample));
-            } else if !chosen.is_empty() {
-                let mut client =
-                    InternalClient::open(part.api.broker(), caller, &part.vhost).await?;
-                let moved = move_selected(&mut client, queue, &chosen, &mut outcome).await;
-                client.close().await;
-                part.audit(moved?);
+        let mut progress = Progress {
+            walk: walk.ok_or_else(|| {
+                ApiError::bad_request("invalid 'cursor'; pass that of the previous response")
+            })?,
+            report: MoveReport {
+                dry_run: request.dry_run,
+                ..MoveReport::default()
+            },
+            limit: limit.min(selection::messages_max(request) as u64),
+        };
+        let more = loop {
+            // A later pass must not find the messages that were dead-lettered again meanwhile.
+            let newest_entry = progress.report.newest_entry;
+            let within = progress.walk.next_entry()..=newest_entry.unwrap_or(u64::MAX);
+            let job = part.clone();
+            let found = run_blocking(move || {
+                selection::candidates(&job.api, queue, &job.request, within, MESSAGES_MAX)
+            })
+            .await?;
+            progress.report.newest_entry = newest_entry.or(found.newest_entry);
+            let last_listed = found.messages.last().map(|message| message.entry);
+            let mut listed = VecDeque::from(found.messages);
+            while !listed.is_empty() && !progress.is_at_limit() && begun.elapsed() < DURATION_MAX {
+                progress = Self::run_batch(&part, caller, &mut listed, progress).await?;
             }
+            let is_pass_over = !found.is_partial
+                && last_listed.is_none_or(|last| last < progress.walk.next_entry());
+            if is_pass_over && !progress.walk.begin_next_pass() {
+                break false;
+            }
+            if progress.is_at_limit() || begun.elapsed() >= LISTING_TIME_MAX {
+                break true;
+            }
+        };
+        selection::pace(request, begun, progress.report.moved).await;
+        Ok(MoveReport {
+            more,
+            last_entry: progress.walk.last_finished_entry(),
+            cursor: progress.walk.cursor().filter(|_| more),
+            ..progress.report
+        })
+    }
+
+    /// Reads the next of the listed messages, up to a number of bytes, and moves those whose turn it is.
+    async fn run_batch(
+        part: &Arc<Self>,
+        caller: &Caller,
+        listed: &mut VecDeque<QueuedMessage>,
+        progress: Progress,
+    ) -> Result<Progress> {
+        let (batch, bytes) = next_batch(listed);
+        let memory = part.api.memory().reservation();
+        memory.resize(BATCH_COPIES * bytes).await?;
+        let job = part.clone();
+        let (mut progress, chosen) =
+            run_blocking(move || Ok(job.select_batch(batch, progress))).await?;
+        let outcome = &mut progress.report;
+        if part.request.dry_run {
+            let chosen = part.permitted(caller, chosen, outcome).await?;
+            let capacity = SAMPLES_MAX - outcome.samples.len();
+            outcome
+                .samples
+                .extend(chosen.iter().take(capacity).map(sample));
+        } else if !chosen.is_empty() {
+            let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost).await?;
+            let moved = move_selected(&mut client, part.record.id, &chosen, outcome).await;
+            client.close().await;
+            part.audit(moved?);
         }
-        outcome.more = is_partial || outcome.examined < listed_count as u64;
-        selection::pace(request, begun, outcome.moved).await;
-        Ok(outcome)
+        Ok(progress)
     }
 
     /// Returns the messages that the caller may publish to their targets, and counts the others as
@@ -292,23 +359,29 @@ impl MoveJob {
         self.api.broker().audit(action);
     }
 
-    /// Reads a batch and selects the ready and scheduled messages that match the filter.
+    /// Reads a batch and selects the ready and scheduled messages that match the filter, and whose
+    /// turn it is.
     fn select_batch(
         &self,
         batch: Vec<QueuedMessage>,
-        mut outcome: MoveReport,
-    ) -> (MoveReport, Vec<SelectedMessage>) {
-        let (limit, now_ms) = (self.request.limit.unwrap_or(u64::MAX), wall_ms());
-        let mut chosen = Vec::new();
-        for message in batch {
-            if outcome.matched >= limit {
+        mut progress: Progress,
+    ) -> (Progress, Vec<SelectedMessage>) {
+        let (mut chosen, now_ms) = (Vec::new(), wall_ms());
+        for mut message in batch {
+            if progress.is_at_limit() {
                 break;
             }
-            outcome.examined += 1;
-            outcome.last_entry = Some(message.entry);
             let entries = self.request.entries.as_ref();
-            let is_named = entries.is_none_or(|entries| entries.contains(&message.entry));
-            if !is_named {
+            let priority = if entries.is_none_or(|entries| entries.contains(&message.entry)) {
+                message = self.api.broker().load_message(self.record.id, message);
+                self.priority_if_selected(&message, now_ms)
+            } else {
+                None
+            };
+            let visit = progress.walk.visit(message.entry, priority);
+            let outcome = &mut progress.report;
+            outcome.examined += u64::from(visit != Visit::Skip);
+            if visit != Visit::Take {
                 continue;
             }
             if !matches!(
@@ -318,8 +391,7 @@ impl MoveJob {
                 outcome.add_reason(IN_PROGRESS);
                 continue;
             }
-            let message = self.api.broker().load_message(self.record.id, message);
-            let Some(selected) = self.select(&message, now_ms) else {
+            let Some(selected) = self.select(&message) else {
                 continue;
             };
             outcome.matched += 1;
@@ -331,17 +403,42 @@ impl MoveJob {
                 }
             }
         }
-        (outcome, chosen)
+        (progress, chosen)
     }
 
-    /// Returns `None` if the message does not match, and the reason if it matches but must stay.
-    fn select(&self, message: &QueuedMessage, now_ms: u64) -> Option<OrStays<SelectedMessage>> {
+    /// Returns the priority of a message, or `None` if it has no destination or does not match.
+    fn priority_if_selected(&self, message: &QueuedMessage, now_ms: u64) -> Option<u8> {
         message.with_view(|view| {
             let properties = amqp::Properties::trusted(view.properties);
             let death = LastDeath::of(&properties);
-            if !matches(&self.request.filter, &properties, death.as_ref(), now_ms) {
+            let filter = &self.request.filter;
+            if !matches(
+                filter,
+                &properties,
+                view.routing_key,
+                death.as_ref(),
+                now_ms,
+            ) {
                 return None;
             }
+            let target = match &self.request.to {
+                Some(to) => to.queue.as_deref(),
+                None => Some(death.as_ref()?.queue.as_str()),
+            };
+            Some(moves::redrive_priority(properties.priority(), || {
+                let metadata = self.api.broker().metadata();
+                let record = metadata.vhost(&self.vhost).ok()?.queue(target?)?;
+                Some(record.kind)
+            }))
+        })?
+    }
+
+    /// Returns the copy to publish, or the reason why the message must stay. Returns `None` if it has
+    /// no destination.
+    fn select(&self, message: &QueuedMessage) -> Option<OrStays<SelectedMessage>> {
+        message.with_view(|view| {
+            let properties = amqp::Properties::trusted(view.properties);
+            let death = LastDeath::of(&properties);
             let (to, shown) = match &self.request.to {
                 Some(to) => self.target(
                     to,
@@ -418,7 +515,7 @@ impl MoveJob {
         let vhost = metadata.vhost(&self.vhost).ok();
         let queue = &death.queue;
         let origin = vhost.and_then(|own| moves::origin(own, queue, &death.exchange, properties));
-        let key = own_key.bytes_of_last_death(&death.routing_key);
+        let key = original_key(own_key, Some(death));
         let original = (death.exchange.clone(), key.into_owned());
         let to = match origin {
             Some(Origin::DelayedExchange) => (queue.clone(), original.1.clone()),

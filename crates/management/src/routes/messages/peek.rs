@@ -128,6 +128,22 @@ const PEEK_QUERY: &[QueryParameter] = &[
         json_type: "string",
         description: "Only messages with this `correlation_id` property.",
     },
+    QueryParameter {
+        name: "priority",
+        json_type: "integer",
+        description: "Only messages with this `priority` property, from 0 to 255.",
+    },
+    QueryParameter {
+        name: "type",
+        json_type: "string",
+        description: "Only messages with this `type` property.",
+    },
+    QueryParameter {
+        name: "routing_key",
+        json_type: "string",
+        description: "Only messages with this routing key. For a dead letter, it is the one from \
+                      before it was last dead-lettered.",
+    },
 ];
 
 /// Lists messages without delivering, counting or moving them.
@@ -271,7 +287,13 @@ impl PeekPage<'_> {
                 let is_wanted = message.with_view(|view| {
                     let properties = amqp::Properties::trusted(view.properties);
                     let death = LastDeath::of(&properties);
-                    matches(&options.filter, &properties, death.as_ref(), now_ms)
+                    matches(
+                        &options.filter,
+                        &properties,
+                        view.routing_key,
+                        death.as_ref(),
+                        now_ms,
+                    )
                 });
                 match (is_wanted, offset) {
                     (Some(true), 0) => self.add(&message),

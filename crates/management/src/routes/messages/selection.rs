@@ -1,5 +1,6 @@
-//! Lists the messages that one request of a move or a discard examines.
+//! Lists the messages that a move or a discard examines.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use broker::admin::{MessageStateFilter, QueuedMessage};
@@ -9,12 +10,12 @@ use management_api::MoveBatch;
 use crate::error::{ApiError, Result};
 use crate::state::Api;
 
-/// The maximum number of messages examined per request.
-const EXAMINED_MAX: usize = 1_000;
+/// The maximum number of messages that are listed at once, and that one request takes.
+pub(super) const MESSAGES_MAX: usize = 1_000;
 /// The longest time that a rate limit may make one request take.
 pub(super) const DURATION_MAX: Duration = Duration::from_secs(20);
 
-/// The messages for one request.
+/// The next messages to examine.
 pub(super) struct Candidates {
     pub(super) messages: Vec<QueuedMessage>,
     pub(super) newest_entry: Option<u64>,
@@ -32,22 +33,33 @@ pub(super) fn check(request: &MoveBatch) -> Result<()> {
             "'rate' must be greater than 0 messages per second",
         ));
     }
-    if request.entries.as_ref().map_or(0, Vec::len) > EXAMINED_MAX {
+    if request.entries.as_ref().map_or(0, Vec::len) > MESSAGES_MAX {
         return Err(ApiError::bad_request(format!(
-            "'entries' may name at most {EXAMINED_MAX} messages"
+            "'entries' may name at most {MESSAGES_MAX} messages"
         )));
     }
     Ok(())
 }
 
-/// Lists the next messages, without their content. Call it on the blocking pool.
-pub(super) fn candidates(api: &Api, queue: QueueId, request: &MoveBatch) -> Result<Candidates> {
-    let (broker, (first, last)) = (api.broker(), entry_range(request));
-    // With a rate limit, list only as many messages as can be handled within `DURATION_MAX`.
-    let paced = request.rate.map_or(EXAMINED_MAX, |rate| {
+/// Returns how many messages one request may take. With a rate limit, they fit into [`DURATION_MAX`].
+pub(super) fn messages_max(request: &MoveBatch) -> usize {
+    let paced = request.rate.map_or(MESSAGES_MAX, |rate| {
         (rate * DURATION_MAX.as_secs_f64()).ceil() as usize
     });
-    let count = EXAMINED_MAX.min(paced.max(1));
+    paced.clamp(1, MESSAGES_MAX)
+}
+
+/// Lists up to `count` messages that are `within` these entries and those of the request, without
+/// their content. Call it on the blocking pool.
+pub(super) fn candidates(
+    api: &Api,
+    queue: QueueId,
+    request: &MoveBatch,
+    within: RangeInclusive<u64>,
+    count: usize,
+) -> Result<Candidates> {
+    let (broker, (first, last)) = (api.broker(), entry_range(request));
+    let (first, last) = (first.max(*within.start()), last.min(*within.end()));
     let newest_entry = broker.queue_id_range(queue).map(|range| range.newest);
     let mut messages = match &request.filter.deduplication_key {
         None => broker.list_messages(queue, MessageStateFilter::All, first, 0, count),
