@@ -378,6 +378,9 @@ export interface MessageFilter {
   older_than_ms?: number;
   newer_than_ms?: number;
   message_id?: string;
+  priority?: number;
+  type?: string;
+  routing_key?: string;
 }
 export interface DiscardReport {
   examined: number;
@@ -393,6 +396,7 @@ export interface MoveReport {
   moved: number;
   refused: number;
   last_entry?: number;
+  cursor?: string;
   newest_entry?: number;
   more: boolean;
   reasons?: string[];
