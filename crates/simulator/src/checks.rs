@@ -7,6 +7,7 @@ mod conservation;
 mod dead_letters;
 mod deliveries;
 mod epochs;
+mod failures;
 mod first_flags;
 mod jobs;
 mod overload;
@@ -183,6 +184,7 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
     alarms::check(&timeline, setup.pipeline, &mut violations);
     queues::check(&timeline, &mut violations);
     work_queues::check(&timeline, &mut violations);
+    failures::check(&timeline, &mut violations);
     streams::check(records, &timeline, &mut violations);
     dead_letters::check_blocks(&timeline, is_drained, &mut violations);
     overload::check(records, &mut violations);

@@ -6,6 +6,7 @@ mod backup;
 mod caretaker;
 mod connection;
 mod consumer;
+mod failing;
 mod pipeline_setup;
 mod publisher;
 mod replies;
@@ -29,10 +30,10 @@ pub(crate) use self::connection::message_of;
 pub(crate) use self::topology::{open_routes, set_up};
 use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;
-use crate::history;
+use crate::history::{self, Event};
 use crate::pipeline::{Hop, Pipeline, Publishing, Site};
 use crate::plan::{Plan, Scenario};
-use crate::queues::{Cause, Queue, VHOST};
+use crate::queues::{Cause, Failing, Queue, Trouble, VHOST};
 
 const RECONNECT_AFTER_ERROR: Duration = Duration::from_millis(300);
 /// The longest average time between two bursts of a publisher once the faults are over.
@@ -42,6 +43,8 @@ const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(900);
 pub(crate) enum Role {
     Publisher(Queue),
     Consumer(Queue),
+    /// A consumer of a failing queue that fails on every delivery.
+    BrokenConsumer(Failing),
     /// A consumer that uses `basic.get`.
     Poller(Queue),
     /// Takes the messages of a stage to the next one.
@@ -72,6 +75,7 @@ impl Role {
             | Self::Poller(own)
             | Self::Worker(own)
             | Self::Purger(own) => own,
+            Self::BrokenConsumer(failing) => Queue::Failing(failing),
             Self::Prober | Self::Administrator(_) | Self::Caretaker(_) => Queue::Stage(0),
             Self::Topology | Self::Backup => Queue::Routed,
             Self::Discarder => Queue::Scheduled,
@@ -93,6 +97,7 @@ impl fmt::Display for Role {
         match self {
             Self::Publisher(queue) => write!(f, "publisher to {}", queue.name()),
             Self::Consumer(queue) => write!(f, "consumer of {}", queue.name()),
+            Self::BrokenConsumer(_) => write!(f, "broken consumer of {}", self.queue().name()),
             Self::Poller(queue) => write!(f, "poller of {}", queue.name()),
             Self::Worker(queue) => write!(f, "worker of {}", queue.name()),
             Self::Purger(queue) => write!(f, "administers {}", queue.name()),
@@ -112,10 +117,7 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
     let mut roles = Vec::new();
     for &queue in &plan.queues {
         roles.extend((0..queue.publishers()).map(|_| Role::Publisher(queue)));
-        roles.extend((0..queue.consumers()).map(|number| match (queue, number) {
-            (Queue::Work, 1) | (Queue::Fetched, _) => Role::Poller(queue),
-            _ => Role::Consumer(queue),
-        }));
+        roles.extend(consumer_roles(queue));
         roles.extend(queue.is_redeclared().then_some(Role::Purger(queue)));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
         roles.extend((queue == Queue::Scheduled).then_some(Role::Discarder));
@@ -124,6 +126,18 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
     roles.extend(plan.takes_backups().then_some(Role::Backup));
     roles.extend(plan.changes_ttl.then_some(Role::TtlChanger));
     roles
+}
+
+/// Returns the clients that take the messages of a queue outside the pipeline.
+pub(crate) fn consumer_roles(queue: Queue) -> impl Iterator<Item = Role> {
+    let healthy = (0..queue.consumers()).map(move |number| match (queue, number) {
+        (Queue::Work, 1) | (Queue::Fetched, _) => Role::Poller(queue),
+        _ => Role::Consumer(queue),
+    });
+    let broken = queue
+        .failing()
+        .filter(|failing| failing.trouble == Trouble::BrokenWorker);
+    healthy.chain(broken.map(Role::BrokenConsumer))
 }
 
 fn pipeline_roles(pipeline: &Pipeline) -> Vec<Role> {
@@ -185,6 +199,7 @@ struct WorkloadState {
     is_administrator_done: bool,
     /// The number of faults that keep the consumers of the last stage away.
     consumer_absences: u32,
+    jobs: failing::Jobs,
     backup: Option<Arc<Archive>>,
     /// When the latest backup was requested, and how much of it has arrived.
     backup_progress: (Duration, usize),
@@ -231,6 +246,19 @@ impl Workload {
         self.state.with(|state| state.is_flooding = is_flooding);
     }
 
+    /// Begins or ends the outage of the plan's failing queue, if that is its trouble.
+    pub(crate) fn set_outage(&self, is_in_outage: bool) {
+        if self
+            .plan
+            .failing()
+            .is_some_and(|failing| failing.trouble == Trouble::Outage)
+        {
+            history::record(Event::Outage(is_in_outage));
+            self.state
+                .with(|state| state.jobs.is_in_outage = is_in_outage);
+        }
+    }
+
     pub(crate) fn set_probing(&self, is_probing: bool) {
         self.state.with(|state| state.is_probing = is_probing);
     }
@@ -270,7 +298,9 @@ impl Workload {
             Role::Discarder | Role::Purger(_) | Role::TtlChanger => self.is_finishing(),
             Role::Caretaker(_) => self.state.with(|state| state.is_pipeline_drained),
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
-            Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) => false,
+            Role::Consumer(_) | Role::BrokenConsumer(_) | Role::Poller(_) | Role::Worker(_) => {
+                false
+            }
         }
     }
 
@@ -367,6 +397,10 @@ async fn play(
             }
             _ => publisher::publish(connection, workload, queue).await,
         },
+        Role::Consumer(Queue::Failing(queue)) => {
+            failing::work(connection, workload, queue, false).await
+        }
+        Role::BrokenConsumer(queue) => failing::work(connection, workload, queue, true).await,
         Role::Consumer(queue) => consumer::consume(connection, workload, queue, false).await,
         Role::Poller(queue) => consumer::consume(connection, workload, queue, true).await,
         Role::Worker(queue) => match pipeline().stage(queue).and_then(|stage| stage.hop) {

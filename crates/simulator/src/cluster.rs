@@ -127,7 +127,11 @@ impl Cluster {
         roles.find(|role| {
             !matches!(
                 role,
-                Role::Consumer(_) | Role::Poller(_) | Role::Worker(_) | Role::Caretaker(_)
+                Role::Consumer(_)
+                    | Role::BrokenConsumer(_)
+                    | Role::Poller(_)
+                    | Role::Worker(_)
+                    | Role::Caretaker(_)
             )
         })
     }

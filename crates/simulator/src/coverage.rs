@@ -15,7 +15,10 @@ use crate::environment::shared::Shared;
 use crate::history::{Event, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan, Scenario};
-use crate::queues::{Cause, JOB_QUEUES, KEYED_QUEUES, Obstacle, REMOVAL_QUEUES, WORK_QUEUES};
+use crate::queues::{
+    Cause, Counting, Failure, JOB_QUEUES, KEYED_QUEUES, Obstacle, Order, REMOVAL_QUEUES, Trouble,
+    WORK_QUEUES,
+};
 
 /// The rare branches, each with a part of the message that the broker logs there.
 const BRANCHES: &[(&str, &str)] = &[
@@ -124,6 +127,8 @@ pub(crate) fn all() -> BTreeSet<String> {
     all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
     all.extend(names::<Publishing>("publishing").chain(names::<Scenario>("scenario")));
     all.extend(names::<Cause>("cause").chain(names::<Obstacle>("obstacle")));
+    all.extend(names::<Counting>("counting").chain(names::<Trouble>("trouble")));
+    all.extend(names::<Failure>("failure").chain(names::<Order>("order")));
     let queues = WORK_QUEUES
         .iter()
         .chain(&REMOVAL_QUEUES)
@@ -156,6 +161,14 @@ pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
     for source in plan.queues.iter().filter_map(|queue| queue.source()) {
         reached.insert(name("cause", &source.cause));
         reached.extend(source.obstacle.iter().map(|own| name("obstacle", own)));
+    }
+    reached.insert(name("counting", &plan.counting));
+    if let Some(failing) = plan.failing() {
+        reached.insert(name("trouble", &failing.trouble));
+        reached.extend([
+            name("failure", &failing.failure),
+            name("order", &failing.order),
+        ]);
     }
     reached.insert(format!("nodes:{}", plan.machines));
     reached.extend((plan.machines > 1).then(|| format!("group-size:{}", plan.group_size)));

@@ -20,7 +20,7 @@ use std::time::Duration;
 use broker_core::Refusal;
 
 use self::contents::{compare_members, compare_streams, is_pipeline_empty, lagging_messages};
-use self::health::{has_new_message, health, is_source_read};
+use self::health::{has_new_message, has_safe_defaults, health, is_source_read};
 use crate::checks::{Setup, has_pending_plain, pending_from_deleted};
 use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
@@ -30,7 +30,7 @@ use crate::history::{self, Check, Event, Step};
 use crate::node::Task;
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
 use crate::plan::{Course, Finale, Machine, Plan, REMOTE, Scenario};
-use crate::queues::Queue;
+use crate::queues::{Counting, Queue};
 
 /// How long the cluster may take to reach a state that the director waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,6 +44,9 @@ const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(5);
 const CATCH_UP_MESSAGES_MIN: usize = 1_000;
 /// How long a member may take to catch up, however steadily it gains.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
+/// Messages that have failed together wait for up to this many times as long as they were held.
+const RETRY_WAIT_FACTOR: u32 = 8;
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(1_800);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// A state that was not reached, with the rule that demands it.
@@ -54,6 +57,9 @@ pub(crate) fn run(plan: Arc<Plan>) -> bool {
     let cluster = &mut Cluster::new(Arc::clone(&plan));
     if plan.default_queue_bytes.is_some() {
         history::record(Event::SmallDefaultQueue);
+    }
+    if plan.counting == Counting::Isolating {
+        history::record(Event::IsolatesPoisonMessages);
     }
     let ended = match &plan.course {
         Course::Random => run_phases(cluster),
@@ -68,8 +74,8 @@ pub(crate) fn run(plan: Arc<Plan>) -> bool {
 fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
     let mut status = set_up(cluster)?;
-    if plan.changes_ttl {
-        wait_for(cluster, expiries::is_ttl_logged)?;
+    if plan.changes_ttl || plan.failing().is_some() {
+        wait_for(cluster, has_safe_defaults)?;
     }
     for role in clients::roles(&plan) {
         cluster.add_client(role);
@@ -84,9 +90,11 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
                 node.snapshot = node.disk.image();
             }
         }
+        cluster.workload.set_outage(true);
         cluster.run_until(now() + episode.calm / 2);
         cluster.aim_at(episode.target, &status);
         faults::run(cluster, episode, &status);
+        cluster.workload.set_outage(false);
         if plan.scenario == Some(Scenario::LargeBacklog) {
             is_source_read(cluster)?;
         }
@@ -107,7 +115,8 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
 /// Compares the members, and waits until the consumers have emptied all queues.
 fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
-    wait_for(cluster, |_| {
+    let retry_wait = longest_retry_wait(&plan);
+    wait_up_to(TIMEOUT + retry_wait, cluster, |_| {
         let pending = history::read(|records| pending_from_deleted(records, Setup::of(&plan)));
         pending.map_or(Ok(()), |message| {
             let text = format!("m{message} of a deleted queue has not arrived as a dead letter");
@@ -116,9 +125,12 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     })?;
     let is_empty = |cluster: &Cluster| compare_members(cluster, |queue| queue != Queue::Backlog);
     if drain_timeout(&plan) > TIMEOUT {
-        wait_up_to(drain_timeout(&plan), cluster, is_empty)?;
+        wait_up_to(drain_timeout(&plan) + retry_wait, cluster, is_empty)?;
     }
-    wait_for_members(cluster, is_empty)?;
+    match wait_for_members(cluster, is_empty) {
+        Err(_) if !retry_wait.is_zero() => wait_up_to(retry_wait, cluster, is_empty)?,
+        result => result?,
+    }
     // A look at the queues misses a message that is parked, or in a file. The checks report one that
     // never arrives.
     let is_pending = || history::read(|records| has_pending_plain(records, Setup::of(&plan)));
@@ -205,7 +217,8 @@ fn wait_for_backlog(
     let finished =
         |cluster: &Cluster| history::read(|records| finished_messages(records, &cluster.plan));
     let grows = |before, now| now > before;
-    wait_while_progressing(RETRY_TIMEOUT, cluster, condition, finished, grows)
+    let timeout = RETRY_TIMEOUT + longest_retry_wait(&cluster.plan);
+    wait_while_progressing(timeout, cluster, condition, finished, grows)
 }
 
 /// Waits while a member catches up, for at most [`CATCH_UP_TIME_MAX`]. One with small journal files can be
@@ -346,6 +359,27 @@ fn drain_timeout(plan: &Plan) -> Duration {
     }
 }
 
+/// Returns how long a message may wait for its retry if a consumer has held it throughout an episode. The usual
+/// timeouts cover all other waits.
+fn longest_retry_wait(plan: &Plan) -> Duration {
+    if !plan.has_waiting_retries() {
+        return Duration::ZERO;
+    }
+    let (mut began_at, mut longest) = (None, Duration::ZERO);
+    history::read(|records| {
+        for record in records {
+            if matches!(record.event, Event::EpisodeBegan { .. }) {
+                began_at = began_at.or(Some(record.at));
+            } else if record.event == Event::Recovered
+                && let Some(at) = began_at.take()
+            {
+                longest = longest.max(record.at - at);
+            }
+        }
+    });
+    (RETRY_WAIT_FACTOR * longest).min(RETRY_WAIT_MAX)
+}
+
 /// Waits until every queue has confirmed a new message, and then until all publishes are answered.
 fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     let healed_at = now();
@@ -354,7 +388,8 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     if cluster.plan.finale == Finale::RestoreAll {
         wait_for_backup(cluster)?;
     }
-    wait_up_to(drain_timeout(&cluster.plan), cluster, |cluster| {
+    let timeout = drain_timeout(&cluster.plan) + longest_retry_wait(&cluster.plan);
+    wait_up_to(timeout, cluster, |cluster| {
         let mut queues = cluster
             .plan
             .queues

@@ -104,14 +104,20 @@ pub(crate) enum Check {
     AckBeforeClose,
     /// The delivery count of a message never goes back
     DeliveryCount,
-    /// A delivery that is outstanding when its node crashes counts, unless its queue isolates poison messages
+    /// A delivery that is outstanding when its node crashes counts, if its queue counts plainly
     CrashCount,
     /// A delivery that an orderly stop or a drain ends does not count
     StopCount,
     /// No message is delivered with a count above the delivery limit
     DeliveryLimit,
-    /// A message reaches the delivery limit only by being delivered
+    /// The count of a message rises only by deliveries
     ExtraCount,
+    /// A queue dead-letters no healthy job, except for ten in some outages
+    HealthyJob,
+    /// A queue slows its deliveries while all of them fail
+    HotLoop,
+    /// No message overtakes a retry at a single active consumer
+    RetryOrder,
     /// Only the publishes of a commit are delivered
     Transaction,
     /// A message of a stream has the same offset for all consumers and on all members
@@ -195,6 +201,8 @@ pub(crate) enum Step {
     Acked,
     Requeued,
     Rejected,
+    /// Its worker crashes on it, and so drops its connection.
+    Crashed,
     /// An operator asks to discard it.
     Discarding,
     /// The broker has counted it as discarded.
@@ -403,6 +411,12 @@ pub(crate) enum Event {
     Overloaded,
     /// The default dead-letter queues are so small that the run can fill them.
     SmallDefaultQueue,
+    /// The quorum queues have the default rule for failed deliveries, instead of plain counting.
+    IsolatesPoisonMessages,
+    /// Whether the workers of the failing queue fail on every job from now on.
+    Outage(bool),
+    /// They fail on this job, whenever they get it.
+    PoisonJob(MessageId),
     /// The cluster is healthy.
     Recovered,
     /// What a stream holds in the end, as offsets with their messages.
@@ -527,6 +541,10 @@ impl fmt::Display for Record {
             Event::Sent(frames) => write!(f, "the nodes have sent {}", frames.join(" ")),
             Event::Note(text) => f.write_str(text),
             Event::SmallDefaultQueue => f.write_str("the default dead-letter queue is small"),
+            Event::IsolatesPoisonMessages => f.write_str("the queues isolate poison messages"),
+            Event::Outage(true) => f.write_str("the workers' outage begins"),
+            Event::Outage(false) => f.write_str("the workers' outage ends"),
+            Event::PoisonJob(message) => write!(f, "m{message} is the poison job"),
             Event::Overloaded => f.write_str("the overload begins"),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
         }

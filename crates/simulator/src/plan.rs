@@ -7,6 +7,7 @@ mod choices;
 mod course;
 mod dead_letters;
 mod episodes;
+mod failures;
 mod fault;
 pub(crate) mod operations;
 mod pipelines;
@@ -32,7 +33,7 @@ pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Targ
 pub(crate) use self::scenarios::Scenario;
 use crate::environment::scheduler::Jitter;
 use crate::pipeline::Pipeline;
-use crate::queues::{KEYED_QUEUES, Obstacle, Queue, REMOVAL_QUEUES};
+use crate::queues::{Counting, KEYED_QUEUES, Obstacle, Queue, REMOVAL_QUEUES};
 
 /// A cluster needs this many groups to reserve one for queues of another size.
 const GROUPS_FOR_OTHER_SIZES: u32 = 5;
@@ -103,6 +104,8 @@ pub(crate) struct Plan {
     /// The average time between two bursts of a publisher.
     pub(crate) publish_interval: Duration,
     pub(crate) queues: Vec<Queue>,
+    /// That of most quorum queues. See [`Queue::isolates_poison_messages`].
+    pub(crate) counting: Counting,
     /// The size limit of a default dead-letter queue, if it is so small that the run can reach it.
     pub(crate) default_queue_bytes: Option<u64>,
     pub(crate) pipeline: Option<Pipeline>,
@@ -136,6 +139,10 @@ impl fmt::Display for Plan {
         write!(f, "; faults {:?}", self.fault_kinds)?;
         for source in self.queues.iter().filter_map(|queue| queue.source()) {
             write!(f, "; {source:?}")?;
+        }
+        write!(f, "; counting {:?}", self.counting)?;
+        if let Some(failing) = self.failing() {
+            write!(f, "; {failing:?}")?;
         }
         if let Some(bytes) = self.default_queue_bytes {
             write!(f, "; default dead-letter queue of {bytes} bytes")?;
@@ -254,6 +261,7 @@ impl Plan {
                 _ => choices.millis(150..400).max(interval_min),
             },
             queues: choose_queues(choices, may_lose_data, pipeline.is_some()),
+            counting: Counting::Plain,
             default_queue_bytes: None,
             pipeline,
             episodes,
@@ -298,6 +306,7 @@ impl Plan {
         plan.changes_ttl = plan.scenario.is_none()
             && plan.queues.contains(&Queue::Backlog)
             && choices.chance(TTL_CHANGES_SHARE);
+        failures::apply(&mut plan, choices);
         plan
     }
 

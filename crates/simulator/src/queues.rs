@@ -1,5 +1,6 @@
 //! The queues of a run. Each stands for one workload, and a seed uses some of them.
 
+mod failing;
 mod sources;
 
 use std::time::Duration;
@@ -8,6 +9,7 @@ use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::queue::RemovalReason;
 
+pub(crate) use self::failing::{Counting, Failing, Failure, Order, Trouble};
 pub(crate) use self::sources::{Cause, Obstacle, SOURCES_MAX, Source};
 
 /// The virtual host of the queues outside the pipeline.
@@ -35,13 +37,15 @@ impl Site {
 /// The capacity of the queues that [have one](Queue::has_capacity), the `x-max-length` of [`Queue::MaxLength`] and
 /// the `x-group-max-length` of [`Queue::GroupLength`].
 pub(crate) const LENGTH_LIMIT: usize = 6;
-/// The `x-delivery-limit` of the queues that have a [`Queue::dead_letter_target`].
+/// The `x-delivery-limit` of the queues whose consumers often requeue.
 const DELIVERY_LIMIT: u32 = 3;
+/// The delivery limit of a quorum queue that sets none.
+pub(crate) const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 /// A delivery limit that no message of a run reaches.
 const UNREACHED_DELIVERY_LIMIT: u32 = 10_000;
 /// The most unconfirmed messages of a publisher.
 pub(crate) const PUBLISH_WINDOW: usize = 4;
-/// The most unacknowledged deliveries of a consumer.
+/// The most unacknowledged deliveries of a consumer, except in a failing queue.
 pub(crate) const PREFETCH: usize = 4;
 /// A message's group is its id modulo this.
 pub(crate) const GROUP_COUNT: u64 = 3;
@@ -107,6 +111,8 @@ pub(crate) enum Queue {
     Source(Source),
     /// A target of those that rejects publishes when it is full.
     FullTarget,
+    /// Its workers fail, and it has the default rule for that.
+    Failing(Failing),
     /// Blocks its publishers when it is full.
     Capacity,
     /// Rejects publishes when it is full.
@@ -229,6 +235,28 @@ impl Queue {
         }
     }
 
+    pub(crate) fn failing(self) -> Option<Failing> {
+        match self {
+            Self::Failing(failing) => Some(failing),
+            _ => None,
+        }
+    }
+
+    /// Returns the order that it keeps when deliveries fail.
+    pub(crate) fn order(self) -> Order {
+        match self {
+            Self::Grouped => Order::Groups,
+            Self::SingleActive => Order::SingleActive,
+            Self::Failing(failing) => failing.order,
+            _ => Order::Any,
+        }
+    }
+
+    /// Returns the most unacknowledged deliveries of one of its consumers.
+    pub(crate) fn prefetch(self) -> usize {
+        self.failing().map_or(PREFETCH, Failing::prefetch)
+    }
+
     /// Returns whether it is a source whose messages die of this cause.
     pub(crate) fn has_cause(self, cause: Cause) -> bool {
         self.source().is_some_and(|own| own.cause == cause)
@@ -311,7 +339,7 @@ impl Queue {
     }
 
     pub(crate) fn is_work_queue(self) -> bool {
-        WORK_QUEUES.contains(&self) || KEYED_QUEUES.contains(&self)
+        WORK_QUEUES.contains(&self) || KEYED_QUEUES.contains(&self) || self.order() == Order::Groups
     }
 
     pub(crate) fn replaces_messages(self) -> bool {
@@ -331,7 +359,9 @@ impl Queue {
     pub(crate) fn dead_letter_target(self) -> Option<Self> {
         match self {
             Self::Retries => Some(Self::DeadLetters),
-            Self::NoExchange | Self::Unroutable => Some(Self::DefaultDeadLetters),
+            Self::NoExchange | Self::Unroutable | Self::Failing(_) => {
+                Some(Self::DefaultDeadLetters)
+            }
             _ => None,
         }
     }
@@ -387,6 +417,7 @@ impl Queue {
             Self::DefaultDeadLetters | Self::SiteDeadLetters(_) => DEFAULT_DEAD_LETTER_QUEUE,
             Self::Source(source) => source.name(),
             Self::FullTarget => "full-target",
+            Self::Failing(_) => "failing",
             Self::Capacity => "capacity",
             Self::MaxLength => "max-length",
             Self::Transactions => "transactions",
@@ -430,17 +461,22 @@ impl Queue {
     pub(crate) fn delivery_limit(self) -> Option<u32> {
         match self {
             Self::Retries | Self::NoExchange | Self::Unroutable => Some(DELIVERY_LIMIT),
+            Self::Failing(failing) => {
+                Some(failing.set_limit.map_or(DEFAULT_DELIVERY_LIMIT, u32::from))
+            }
             _ if self.has_cause(Cause::DeliveryLimit) => Some(1),
             _ if self == Self::Routed || self.is_dead_letter_target() || self.is_classic() => None,
             _ => Some(UNREACHED_DELIVERY_LIMIT),
         }
     }
 
-    pub(crate) fn isolates_poison_messages(self) -> bool {
-        matches!(self, Self::SingleActive | Self::Grouped)
+    /// Returns whether it has the default rule for failed deliveries in a plan with this counting.
+    pub(crate) fn isolates_poison_messages(self, counting: Counting) -> bool {
+        matches!(self, Self::SingleActive | Self::Grouped | Self::Failing(_))
+            || counting == Counting::Isolating && !self.is_classic() && !self.is_stream()
     }
 
-    pub(crate) fn arguments(self) -> Table {
+    pub(crate) fn arguments(self, counting: Counting) -> Table {
         let mut table = Table::default();
         if self == Self::Expiring {
             table.push("x-expires", Value::I64(UNUSED_TIME.as_millis() as i64));
@@ -471,6 +507,13 @@ impl Queue {
             return table;
         }
         table.push("x-queue-type", "quorum");
+        if !self.isolates_poison_messages(counting) {
+            Counting::Plain.push_argument(&mut table);
+        }
+        if let Some(failing) = self.failing() {
+            failing.push_arguments(&mut table);
+            return table;
+        }
         let delivery_limit = self.delivery_limit().map_or(-1, i64::from);
         table.push("x-delivery-limit", Value::I64(delivery_limit));
         let length_limit = Value::I64(LENGTH_LIMIT as i64);
@@ -535,10 +578,6 @@ impl Queue {
             Self::SingleActive => table.push("x-single-active-consumer", Value::Bool(true)),
             _ => {}
         }
-        if self.isolates_poison_messages() {
-            // A dropped connection then begins trials, which must keep the order and come to an end.
-            table.push("x-isolate-poison-messages", Value::Bool(true));
-        }
         table
     }
 
@@ -567,6 +606,7 @@ impl Queue {
             | Self::Retries
             | Self::NoExchange
             | Self::Unroutable
+            | Self::Failing(_)
             | Self::Grouped
             | Self::Throttled => 2,
             Self::SingleActive => 3,

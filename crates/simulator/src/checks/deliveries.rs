@@ -70,6 +70,13 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
         {
             continue;
         }
+        if timeline.isolates_poison_messages(queue) && exceeds_plain_count(timeline, next) {
+            let text = format!(
+                "has the count {} without so many earlier deliveries",
+                next.count
+            );
+            report(Check::ExtraCount, &text);
+        }
         let mut earlier = deliveries[..at]
             .iter()
             .filter(|own| own.entry.queue == queue);
@@ -109,17 +116,7 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
 
         if next.count < previous.count.min(committed.count) {
             report(Check::DeliveryCount, &counts);
-        } else if queue.isolates_poison_messages()
-            && next.count > previous.count
-            && previous.settled.is_none()
-            && !previous.redelivered
-            && timeline.dispatches_before(next.entry) == 2
-        {
-            report(
-                Check::CrashCount,
-                &format!("{counts}, although its first delivery was only lost"),
-            );
-        } else if !queue.isolates_poison_messages()
+        } else if !timeline.isolates_poison_messages(queue)
             && next.count == previous.count
             && was_held_at_crash(timeline, previous, next)
         {
@@ -134,6 +131,12 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             );
         }
     }
+}
+
+fn exceeds_plain_count(timeline: &Timeline, delivery: &Delivery<'_>) -> bool {
+    let possible = timeline.possible_deliveries(delivery.entry.message, delivery.entry.at);
+    // Those include this delivery.
+    possible.is_some_and(|count| delivery.count as usize > count.saturating_sub(1))
 }
 
 /// Returns whether `basic.get` took a message whose requeue a fault may have kept from committing.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::Violation;
 use super::timeline::{Entry, MessageCopy, Timeline};
 use crate::history::{Check, MessageId, Step};
-use crate::queues::{PREFETCH, Queue};
+use crate::queues::Queue;
 
 /// A queue that has been idle for this long flags nothing that it has not delivered.
 const IDLE_AFTER: Duration = Duration::from_secs(2);
@@ -99,6 +99,6 @@ fn allowance(
     } else if queue.is_classic() || queue.has_automatic_acks() {
         usize::MAX
     } else {
-        clients * PREFETCH + 2 * dispatches
+        clients * queue.prefetch() + 2 * dispatches
     }
 }

@@ -6,21 +6,27 @@ use std::time::Duration;
 use broker_core::queue::RemovalReason;
 
 use super::Violation;
+use super::failures::may_be_probe;
 use super::timeline::{Entry, Timeline};
 use crate::history::{Check, CopyStep, MessageId, Step};
-use crate::queues::{LENGTH_LIMIT, PREFETCH, PUBLISH_WINDOW, Queue};
+use crate::queues::{LENGTH_LIMIT, Order, PREFETCH, PUBLISH_WINDOW, Queue};
 
 pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
     check_order(timeline, violations);
-    check_single_active(timeline, violations);
+    for queue in timeline.used_queues() {
+        if queue.order() == Order::SingleActive {
+            check_single_active(timeline, queue, violations);
+        }
+    }
     check_length(timeline, Queue::Capacity, violations);
     check_length(timeline, Queue::Retried, violations);
     check_length(timeline, Queue::MaxLength, violations);
 }
 
 /// Each consumer gets the new messages of each publisher in order, even those that were nacked.
+/// Only the probe of an outage comes early.
 fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
-    let mut newest = BTreeMap::new();
+    let mut received: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in timeline
         .entries
         .iter()
@@ -29,12 +35,8 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
         .filter(|own| {
             !matches!(
                 own.queue,
-                Queue::Scheduled
-                    | Queue::Grouped
-                    | Queue::Deduplicated
-                    | Queue::GroupLength
-                    | Queue::KeepUpdate
-            )
+                Queue::Scheduled | Queue::Deduplicated | Queue::GroupLength | Queue::KeepUpdate
+            ) && own.queue.order() != Order::Groups
         })
     {
         let Step::Delivered {
@@ -48,7 +50,12 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
             continue;
         }
         let publisher = timeline.by_message[&entry.message][0].connection;
-        let before = newest.insert((publisher, entry.connection), entry.message);
+        let earlier = received.entry((publisher, entry.connection)).or_default();
+        let before = earlier
+            .iter()
+            .rfind(|before| before.message < entry.message || !may_be_probe(timeline, before))
+            .map(|before| before.message);
+        earlier.push(entry);
         if let Some(before) = before.filter(|before| *before > entry.message) {
             let text = format!("was delivered after m{before}, which c{publisher} published later");
             violations.push(Violation::of_message(Check::Order, entry, &text));
@@ -57,10 +64,9 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
 }
 
 /// Deliveries move to another consumer only if the active one ends or is disturbed.
-fn check_single_active(timeline: &Timeline, violations: &mut Vec<Violation>) {
-    let is_delivery = |own: &&Entry| {
-        own.queue == Queue::SingleActive && matches!(own.step, Step::Delivered { .. })
-    };
+fn check_single_active(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
+    let is_delivery =
+        |own: &&Entry| own.queue == queue && matches!(own.step, Step::Delivered { .. });
     let deliveries = timeline.entries.iter().filter(is_delivery);
     for (previous, next) in deliveries.clone().zip(deliveries.skip(1)) {
         let is_ending = |entry| timeline.connection(entry).closing < next.at;

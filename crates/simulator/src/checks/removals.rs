@@ -507,15 +507,9 @@ impl<'a> Subject<'a> {
             Some(stage.delivery_limit())
         });
         let limit = limit.ok_or("its queue has no delivery limit")?;
-        // A dead letter keeps the count of its earlier queues.
-        let copies = self.timeline.queues.copies_of(self.copy.message);
-        let dispatches = copies.iter().flat_map(MessageCopy::dispatches);
-        let deliveries = dispatches.filter(|seen| seen.at < at).count();
-        // A redelivery is recorded before it is sent, and counts if a crash comes in between
-        // (`docs/reference/quorum-queues.md`).
-        let unsent = self.timeline.faults_during(copies[0].arrived..at);
+        let deliveries = self.timeline.possible_deliveries(self.copy.message, at);
         require(
-            deliveries + unsent > limit as usize,
+            deliveries.is_some_and(|count| count > limit as usize),
             "it had not been delivered that often",
         )
     }

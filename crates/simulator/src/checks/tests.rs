@@ -1,6 +1,7 @@
 //! Each rule notices a history that breaks it, and accepts the nearest one that does not.
 
 mod dead_letters;
+mod failures;
 mod pipelines;
 mod plain;
 mod removals;

@@ -14,7 +14,7 @@ use crate::history::{
     ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, NOTICE_TIME, Place, Record, Step,
 };
 use crate::pipeline::Action;
-use crate::queues::Queue;
+use crate::queues::{Counting, Queue};
 
 /// The time of something that never happened.
 pub(super) const NEVER: Duration = Duration::MAX;
@@ -117,6 +117,10 @@ pub(super) struct Timeline {
     link_delays: Vec<(Duration, Period)>,
     full_disks: Vec<Period>,
     has_small_default_queue: bool,
+    counting: Counting,
+    /// The times in which the workers of the failing queue fail on every job.
+    pub(super) outages: Vec<Range<Duration>>,
+    pub(super) poison_job: Option<MessageId>,
     /// The memory and disk alarms, each with the position of its fault in `disturbances`.
     alarms: Vec<(usize, Period)>,
     store_limits: Vec<Period>,
@@ -213,6 +217,14 @@ impl Timeline {
             }
             Event::EpochEnding(_) => {}
             Event::SmallDefaultQueue => self.has_small_default_queue = true,
+            Event::IsolatesPoisonMessages => self.counting = Counting::Isolating,
+            Event::Outage(true) => self.outages.push(at..NEVER),
+            Event::Outage(false) => {
+                if let Some(outage) = self.outages.last_mut() {
+                    outage.end = outage.end.min(at);
+                }
+            }
+            Event::PoisonJob(message) => self.poison_job = Some(message),
             Event::JournalFull => self.full_journals.push(at),
             Event::LacksLease(node) => self.lease_gaps.push((at, node)),
             Event::LinksDelayed(delay) => self.link_delays.push((delay, period(&[]))),
@@ -374,6 +386,15 @@ impl Timeline {
         &self.connections[&entry.connection]
     }
 
+    /// Returns the queues outside the pipeline that clients have used.
+    pub(super) fn used_queues(&self) -> BTreeSet<Queue> {
+        self.entries.iter().map(|entry| entry.queue).collect()
+    }
+
+    pub(super) fn isolates_poison_messages(&self, queue: Queue) -> bool {
+        queue.isolates_poison_messages(self.counting)
+    }
+
     /// Returns how many consumers of the queue its leader may know at some point of this time. It
     /// knows one that a fault has hit until the cluster has recovered.
     pub(super) fn possible_consumers(&self, queue: Queue, time: Range<Duration>) -> usize {
@@ -481,6 +502,18 @@ impl Timeline {
         let copies = copies.filter(|copy| copy.queue.queue == entry.queue);
         let dispatches = copies.flat_map(MessageCopy::dispatches);
         dispatches.filter(|seen| seen.at < entry.at).count()
+    }
+
+    /// Returns how many deliveries of a message may have begun before this time, or `None` if no queue has
+    /// reported it. Plain counting would count them all.
+    pub(super) fn possible_deliveries(&self, message: MessageId, at: Duration) -> Option<usize> {
+        // A dead letter keeps the count of its earlier queues.
+        let copies = self.queues.copies_of(message);
+        let dispatches = copies.iter().flat_map(MessageCopy::dispatches);
+        // A redelivery is recorded before it is sent, and counts if a crash comes in between
+        // (`docs/reference/quorum-queues.md`).
+        let unsent = self.faults_during(copies.first()?.arrived..at);
+        Some(dispatches.filter(|seen| seen.at < at).count() + unsent)
     }
 
     /// Returns what the clients did with a message.

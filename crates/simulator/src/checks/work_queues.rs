@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
+use super::failures::may_be_overtaken;
 use super::timeline::{Entry, MessageCopy, Timeline};
 use crate::history::{Check, Step};
 use crate::queues::{
-    DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Queue, scheduled_delay,
+    DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Order, Queue, scheduled_delay,
 };
 
 /// What the delivery rate allows for late timers.
@@ -21,11 +22,15 @@ const STALLED_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
     check_scheduled(timeline, violations);
-    check_group_order(timeline, violations);
+    for queue in timeline.used_queues() {
+        if queue.order() == Order::Groups {
+            check_group_order(timeline, queue, violations);
+            check_in_progress(timeline, (queue, GROUP_COUNT, 1), violations);
+        }
+    }
     check_no_return(timeline, Queue::Grouped, Check::GroupRepeat, violations);
     check_no_return(timeline, Queue::KeepLast, Check::LastValue, violations);
     check_no_return(timeline, Queue::KeepUpdate, Check::LastValue, violations);
-    check_in_progress(timeline, (Queue::Grouped, GROUP_COUNT, 1), violations);
     check_in_progress(timeline, (Queue::Throttled, 1, MAX_UNACKED), violations);
     check_rate(timeline, violations);
 }
@@ -70,8 +75,8 @@ fn check_scheduled(timeline: &Timeline, violations: &mut Vec<Violation>) {
     }
 }
 
-fn check_group_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
-    for delivery in deliveries(timeline, Queue::Grouped) {
+fn check_group_order(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
+    for delivery in deliveries(timeline, queue) {
         let publisher = timeline.by_message[&delivery.message][0].connection;
         let earlier = timeline.by_message.range(..delivery.message).rev();
         let mut earlier = earlier.filter(|(message, entries)| {
@@ -83,6 +88,7 @@ fn check_group_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
             && !entries
                 .iter()
                 .any(|own| own.step == Step::Acked && own.at < delivery.at)
+            && !may_be_overtaken(timeline, *message, delivery)
         {
             let text = format!("was delivered before m{message} of its group was acknowledged");
             violations.push(Violation::of_message(Check::GroupOrder, delivery, &text));

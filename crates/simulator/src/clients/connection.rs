@@ -19,7 +19,7 @@ use crate::history::{self, Check, ConnectionId, Event, Incarnation, MessageId, S
 use crate::node::is_stopping;
 use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
 use crate::queues::VHOST;
-use crate::queues::{EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
+use crate::queues::{Counting, EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
 use broker_core::work_queue::DELIVERY_TIME_HEADER;
 
 pub(super) const USER: &str = "guest";
@@ -220,6 +220,10 @@ pub(super) struct Connection {
     is_closing: bool,
     /// Whether it sometimes ends without closing its channel. A script leaves nothing to chance.
     may_drop: bool,
+    /// Whether it certainly ends that way.
+    pub(super) has_crashed: bool,
+    /// That of the plan, for the queues that it declares.
+    pub(super) counting: Counting,
 }
 
 fn session_options(vhost: &str, inbox: &Arc<Inbox>) -> SessionOptions {
@@ -302,6 +306,8 @@ impl Connection {
             last_publish: now(),
             is_closing: false,
             may_drop: !workload.plan.is_script(),
+            has_crashed: false,
+            counting: workload.plan.counting,
         })
     }
 
@@ -646,7 +652,7 @@ impl Connection {
     async fn shut_down(mut self, is_by_client: bool) {
         self.begin_closing();
         self.end_turn();
-        if !self.may_drop || rand::random_bool(0.8) {
+        if !self.has_crashed && (!self.may_drop || rand::random_bool(0.8)) {
             let stored = self.publishing_channel().store_wait();
             if let Some(second) = self.second.take() {
                 second.close().await;

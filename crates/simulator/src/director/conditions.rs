@@ -42,6 +42,11 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             });
             require("the number of deliveries", deliveries, count)
         }
+        Condition::FailuresAtLeast(count) => {
+            let failures =
+                count_client_steps(queue, |step| matches!(step, Step::Requeued | Step::Crashed));
+            require("the number of failures", failures.min(count), count)
+        }
         Condition::Arrivals(count) => {
             let arrivals = count_queue_steps(queue, |step| step == CopyStep::Arrived);
             require("the number of arrivals", arrivals, count)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker::NODES_MAX;
 
-use super::health::health;
+use super::health::{has_safe_defaults, health};
 use super::{Unmet, declare, drain_queues, not_live, open_routes, wait_for};
 use crate::clients::Role;
 use crate::clients::scripted::{self, PendingActs};
@@ -55,6 +55,9 @@ impl<'a> Driver<'a> {
         }
         let status = move_leaderships(cluster)?;
         declare(cluster, LEADER)?;
+        if cluster.plan.failing().is_some() {
+            wait_for(cluster, has_safe_defaults)?;
+        }
         if cluster.plan.has_stale_directory() {
             for node in &mut cluster.nodes {
                 node.snapshot = node.disk.image();

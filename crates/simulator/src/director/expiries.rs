@@ -6,7 +6,6 @@ use std::time::{Duration, SystemTime};
 use broker::Broker;
 use broker::admin::MessageStateFilter;
 use broker_core::VhostName;
-use broker_core::metadata::Feature;
 
 use super::{Unmet, not_live};
 use crate::clients::message_of;
@@ -27,15 +26,6 @@ struct Fate {
     ttl_days: Option<u64>,
     delivery_count: u32,
     priority: u8,
-}
-
-/// Succeeds once all nodes log the TTL with their messages, which begins with this release's flag.
-pub(super) fn is_ttl_logged(cluster: &Cluster) -> Result<(), Unmet> {
-    let has_flag: fn(&Broker, &Plan) -> bool =
-        |broker, _| broker.metadata().has_feature(Feature::SafeDefaults);
-    let flags = cluster.query(has_flag).map_err(not_live)?;
-    let is_on = !flags.contains(&false);
-    is_on.ok_or_else(|| not_live("a node lacks the flag of this release".to_owned()))
 }
 
 /// Succeeds if the replicas agree, and no message has a shorter TTL than was in force when it was

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use broker::Broker;
+use broker_core::metadata::Feature;
+
 use super::announcements::compare_announcements;
 use super::{Unmet, not_live};
 use crate::checks::stalls;
@@ -9,6 +12,7 @@ use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::history::{self, Check, Event, Place, Step};
 use crate::pipeline::{Pipeline, REMOTE_NODE, Setting};
+use crate::plan::Plan;
 use crate::queues::Queue;
 
 /// In a healthy cluster, no publisher has waited longer than this for a confirm.
@@ -89,6 +93,16 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
         Some(stall) => Err(not_live(format!("c{} gets no confirm", stall.connection))),
         None => Ok(statuses.swap_remove(0)),
     }
+}
+
+/// Succeeds once all nodes have this release's flag. Only then do they log the TTL with their messages, and
+/// isolate poison messages by default.
+pub(super) fn has_safe_defaults(cluster: &Cluster) -> Result<(), Unmet> {
+    let has_flag: fn(&Broker, &Plan) -> bool =
+        |broker, _| broker.metadata().has_feature(Feature::SafeDefaults);
+    let flags = cluster.query(has_flag).map_err(not_live)?;
+    let is_on = !flags.contains(&false);
+    is_on.ok_or_else(|| not_live("a node lacks the flag of this release".to_owned()))
 }
 
 /// Succeeds if this has happened in the queue to a message that was published after `since`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Unmet;
 use super::conditions;
 use super::driver::{ANSWER_TIME, Driver};
+use crate::clients::consumer_roles;
 use crate::cluster::Cluster;
 use crate::environment::scheduler::now;
 use crate::history::{self, Check};
@@ -32,6 +33,7 @@ pub(super) fn run(cluster: &mut Cluster, script: &Script) -> Result<(), Unmet> {
         }
     }
     driver.end_faults(|_| true);
+    driver.cluster.workload.set_outage(false);
     driver.await_recovery()?;
     driver.queue = script.queue;
     driver.drain()
@@ -46,9 +48,16 @@ fn follow(driver: &mut Driver<'_>, instruction: &Instruction) -> Result<(), Stri
                 return Err("that fault is not in progress".to_owned());
             }
         }
-        Instruction::Expect(condition) => expect(driver, *condition)?,
+        Instruction::Expect(condition) => expect(driver, *condition, CONDITION_TIME)?,
+        Instruction::ExpectWithin(time, condition) => expect(driver, *condition, *time)?,
         Instruction::Wait(time) => driver.run_for(*time),
         Instruction::Use(queue) => driver.queue = *queue,
+        Instruction::StartWorkers => {
+            for role in consumer_roles(driver.queue) {
+                driver.cluster.add_client(role);
+            }
+        }
+        Instruction::Outage(is_in_outage) => driver.cluster.workload.set_outage(*is_in_outage),
     }
     Ok(())
 }
@@ -75,12 +84,12 @@ fn perform(driver: &mut Driver<'_>, machine: Machine, act: &Act) -> Result<(), S
     Err(format!("it got no answer within {ANSWER_TIME:?}"))
 }
 
-fn expect(driver: &mut Driver<'_>, condition: Condition) -> Result<(), String> {
-    let end = now() + CONDITION_TIME;
+fn expect(driver: &mut Driver<'_>, condition: Condition, time: Duration) -> Result<(), String> {
+    let end = now() + time;
     loop {
         match conditions::check(driver.cluster, driver.queue, condition) {
             Err(_) if now() < end => driver.run_for(CONDITION_POLL_INTERVAL),
-            result => return result.map_err(|why| format!("after {CONDITION_TIME:?}, {why}")),
+            result => return result.map_err(|why| format!("after {time:?}, {why}")),
         }
     }
 }

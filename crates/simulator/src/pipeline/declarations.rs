@@ -10,13 +10,12 @@ use broker_core::{MetadataChange, VhostName};
 
 use super::{Entrance, Hop, Pipeline, REMOTE_NODE, Setting, Site, Stage, StageKind};
 use crate::environment::network::address_of;
-use crate::queues::{DELAY, GROUP_HEADER, LENGTH_LIMIT, Queue};
+use crate::queues::{Counting, DEFAULT_DELIVERY_LIMIT, DELAY, GROUP_HEADER, LENGTH_LIMIT, Queue};
 
 /// The password of `guest` on the other broker.
 pub(crate) const LINK_PASSWORD: &str = "guest";
 /// How long a stage with [`Setting::Expires`] may be unused.
 pub(crate) const EXPIRES: Duration = Duration::from_secs(10);
-const DEFAULT_DELIVERY_LIMIT: u32 = 20;
 pub(crate) const HOLD_TIMEOUT: Duration = Duration::from_millis(700);
 const HOLD_TIMEOUT_MS: i64 = HOLD_TIMEOUT.as_millis() as i64;
 /// Consumers sometimes take longer than this.
@@ -58,18 +57,28 @@ impl Stage {
             && !self.has(Setting::TimeoutReturn)
     }
 
-    /// Returns the arguments of [`Queue::Sibling`].
-    pub(crate) fn sibling_arguments(&self) -> Table {
-        if self.entrance == Entrance::RejectingSibling {
-            Queue::MaxLength.arguments()
+    /// Returns its counting in a plan with this one. The other broker stands for one that counts every
+    /// requeue, against which links must protect their messages.
+    pub(crate) fn counting(&self, of_plan: Counting) -> Counting {
+        if self.site == Site::Remote {
+            Counting::Plain
         } else {
-            Queue::Capacity.arguments()
+            of_plan
+        }
+    }
+
+    /// Returns the arguments of [`Queue::Sibling`].
+    pub(crate) fn sibling_arguments(&self, counting: Counting) -> Table {
+        if self.entrance == Entrance::RejectingSibling {
+            Queue::MaxLength.arguments(counting)
+        } else {
+            Queue::Capacity.arguments(counting)
         }
     }
 }
 
 impl Pipeline {
-    pub(crate) fn arguments(&self, queue: Queue, stage: &Stage) -> Table {
+    pub(crate) fn arguments(&self, queue: Queue, stage: &Stage, counting: Counting) -> Table {
         let mut table = Table::default();
         let delay_ms = Value::I64(DELAY.as_millis() as i64);
         let kind = match stage.kind {
@@ -78,6 +87,9 @@ impl Pipeline {
             _ => "quorum",
         };
         table.push("x-queue-type", kind);
+        if stage.kind == StageKind::Quorum {
+            counting.push_argument(&mut table);
+        }
         if let Some((next, target)) = self.after(queue)
             && stage.hop.is_some_and(Hop::dead_letters)
         {

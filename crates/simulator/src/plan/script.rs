@@ -8,6 +8,7 @@ mod acks;
 mod clocks;
 mod dead_letters;
 mod failed_writes;
+mod failures;
 mod first_time;
 mod flags;
 mod forgotten_entries;
@@ -45,9 +46,15 @@ pub(crate) enum Instruction {
     End(Fault),
     /// Waits until the condition holds, for at most ten seconds.
     Expect(Condition),
+    /// The same, for at most this time.
+    ExpectWithin(Duration, Condition),
     Wait(Duration),
     /// The following acts and conditions concern this queue.
     Use(Queue),
+    /// Starts the consumers that the queue has in a seed. They connect to random nodes, again and again.
+    StartWorkers,
+    /// Begins or ends the outage of a failing queue's workers.
+    Outage(bool),
 }
 
 /// A state that a script expects. Numbers are exact, and events count from the start of the run.
@@ -61,6 +68,8 @@ pub(crate) enum Condition {
     ConfirmsWithin(usize, Duration),
     /// Its clients have received this many deliveries.
     Deliveries(usize),
+    /// They have requeued a delivery, or crashed on one, at least this many times.
+    FailuresAtLeast(usize),
     /// This many messages have entered it.
     Arrivals(usize),
     /// This many of its messages have become dead letters.
@@ -153,6 +162,7 @@ pub(crate) fn all() -> Vec<Script> {
         clocks::all(),
         dead_letters::all(),
         failed_writes::all(),
+        failures::all(),
         first_time::all(),
         flags::all(),
         forgotten_entries::all(),

@@ -31,6 +31,10 @@ impl Timeline {
         })
     }
 
+    pub(in crate::checks) fn election_count(&self, queue: Queue, time: &Range<Duration>) -> usize {
+        self.elections_of(queue, time).count()
+    }
+
     /// Returns whether this node became the queue's leader in this time.
     pub(in crate::checks) fn was_elected(
         &self,
