@@ -4,12 +4,15 @@ import os
 from pathlib import Path
 
 
+def append(name: str) -> None:
+    with open(os.environ["FRAMEWORK_RUNS"], "a") as file:
+        file.write(f"{name}\n")
+
+
 def record(name: str) -> int:
     """Adds a run, and returns how many the name now has."""
-    path = Path(os.environ["FRAMEWORK_RUNS"])
-    with path.open("a") as file:
-        file.write(f"{name}\n")
-    return count(path, name)
+    append(name)
+    return count(Path(os.environ["FRAMEWORK_RUNS"]), name)
 
 
 def count(path: Path, name: str) -> int:
