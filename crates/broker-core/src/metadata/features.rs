@@ -79,11 +79,8 @@ impl Metadata {
     }
 
     pub(super) fn check_can_set_max_wait(&self) -> Result<()> {
-        if self.has_feature(Feature::SafeDefaults) {
-            return Ok(());
-        }
-        let what = format!("the setting '{}'", MAX_WAIT.key).into();
-        Err(Refusal::UpgradeUnfinished { what })
+        let what = format!("the setting '{}'", MAX_WAIT.key);
+        self.require_feature(Feature::SafeDefaults, &what)
     }
 
     pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {

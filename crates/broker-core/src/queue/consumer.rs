@@ -48,12 +48,7 @@ impl Pause {
 
     /// Returns only the reasons that callers may set, without those that the machine sets itself.
     pub(super) fn external(self) -> Pause {
-        self.without(
-            Pause::TIMED_OUT
-                | Pause::INACTIVE
-                | Pause::NO_CONSUMER
-                | Pause::QUEUE,
-        )
+        self.without(Pause::TIMED_OUT | Pause::INACTIVE | Pause::NO_CONSUMER | Pause::QUEUE)
     }
 
     /// Returns whether the set contains `reason`.

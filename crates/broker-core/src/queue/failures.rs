@@ -334,7 +334,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         let held = held.flat_map(|(_, slot)| self.unacked_slab.newest_first(&slot.unacked));
         let held = held.map(|delivery| delivery.position).take(EXAMINED_MAX);
         let unblamed = (self.ready.returned_positions().take(EXAMINED_MAX))
-            .chain(self.delayed.iter().flat_map(|all| all.positions().take(EXAMINED_MAX)))
+            .chain(
+                self.delayed
+                    .iter()
+                    .flat_map(|all| all.positions().take(EXAMINED_MAX)),
+            )
             .chain(held)
             .filter(|place| (self.histories.as_ref()).is_none_or(|all| all.get(*place).is_none()))
             .filter_map(|place| self.table.get(place))

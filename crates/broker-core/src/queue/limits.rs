@@ -15,6 +15,7 @@ use super::effect::Effects;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::rules::OverflowAction;
+use super::table::TablePosition;
 use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
@@ -164,7 +165,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         let next = self.next_position();
         let is_on_disk = next.is_some_and(|next| self.is_on_disk(next));
         let is_returned = self.is_replicated && self.has_returned();
-        (is_on_disk || is_returned || self.is_slowed() || self.is_next_id_held_back()) && self.has_waiting_consumer()
+        (is_on_disk || is_returned || self.is_slowed() || self.is_next_id_held_back())
+            && self.has_waiting_consumer()
     }
 
     /// Returns how many messages in backoff the consumers have credit for, and how many others.

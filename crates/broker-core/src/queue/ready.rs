@@ -321,7 +321,10 @@ impl ReadyQueue {
     }
 
     /// Returns the last arrival among the messages that have never been requeued.
-    pub(super) fn newest<C: ContentHandle>(&self, table: &MessageTable<C>) -> Option<TablePosition> {
+    pub(super) fn newest<C: ContentHandle>(
+        &self,
+        table: &MessageTable<C>,
+    ) -> Option<TablePosition> {
         let is_stale = is_stale_in_level(table);
         let last = |level: &PriorityLevel| level.fifo.iter().rfind(|place| !is_stale(*place));
         self.levels.iter().filter_map(last).max()

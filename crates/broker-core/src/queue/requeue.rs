@@ -69,10 +69,17 @@ impl<C: ContentHandle> QueueMachine<C> {
                 counts: self.rules.counts_towards_limit(cause),
                 ..Judgement::default()
             },
-            Counting::Judged(Some(incident)) => self.judge(now, (place, cause), is_delayed, incident),
+            Counting::Judged(Some(incident)) => {
+                self.judge(now, (place, cause), is_delayed, incident)
+            }
             Counting::Judged(None) => Judgement::default(),
         };
-        self.record_attempt(now, place, AttemptOutcome::Returned(cause), judgement.suspects);
+        self.record_attempt(
+            now,
+            place,
+            AttemptOutcome::Returned(cause),
+            judgement.suspects,
+        );
         if cause != ReturnCause::Broker {
             self.detect_poison_loop(now, place, out);
         }
@@ -85,8 +92,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         // A lost delivery was restored among the returned messages, and keeps its position there.
         let is_in_position = message.state == State::Returned;
         // A dead letter that has returned to this queue may be over the limit already.
-        let is_blamed = judgement.counts
-            || matches!(counting, Counting::Plain) && cause != ReturnCause::Broker;
+        let is_blamed =
+            judgement.counts || matches!(counting, Counting::Plain) && cause != ReturnCause::Broker;
         if self.is_outdated(place) {
             self.remove_at(place, RemovalReason::Replaced, out);
         } else if is_blamed && self.rules.over_delivery_limit(delivery_count) {

@@ -191,11 +191,14 @@ impl QueueRules {
     /// is independent of which ones count towards the delivery limit.
     // rabbitmq: quorum, delayed retry
     pub(super) fn delayed_retry(&self, cause: ReturnCause) -> Option<DelayedRetry> {
-        self.retry.as_deref().copied().filter(|retry| match retry.kind {
-            DelayedRetryKind::All => true,
-            DelayedRetryKind::Failed => cause.is_failure(),
-            DelayedRetryKind::Returned => !cause.is_failure(),
-        })
+        self.retry
+            .as_deref()
+            .copied()
+            .filter(|retry| match retry.kind {
+                DelayedRetryKind::All => true,
+                DelayedRetryKind::Failed => cause.is_failure(),
+                DelayedRetryKind::Returned => !cause.is_failure(),
+            })
     }
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::failures::{self, Failures};
 use super::holding::HOLDING_STEP;
+use crate::base::time::iso8601;
 
 /// The held channels whose messages a queue refuses. Field names are part of the format between
 /// nodes.
@@ -57,6 +58,8 @@ pub(crate) struct QueueLoad {
     pub(crate) unacked: u64,
     /// Whether an operator has paused the queue.
     pub(crate) is_paused: bool,
+    /// When the pause ends by itself, in milliseconds since the Unix epoch.
+    pub(crate) paused_until_ms: Option<u64>,
     /// Whether the list of problems has a poison loop for the queue.
     pub(crate) has_poison_loop: bool,
     pub(crate) failures: Failures,
@@ -281,8 +284,12 @@ impl QueueLoad {
             next_step: next,
         };
         if self.is_paused {
+            let end = self
+                .paused_until_ms
+                .map(|at| format!(" until {}", iso8601(at)));
             let text = format!(
-                "the queue is paused: {} ready",
+                "the queue is paused{}: {} ready",
+                end.unwrap_or_default(),
                 counted(self.ready, "message")
             );
             let next = "resume it with `sluicectl queue resume`";

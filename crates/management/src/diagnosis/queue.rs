@@ -283,6 +283,7 @@ fn queue_load(
         ready: counts.ready,
         unacked: counts.unacked,
         is_paused: record.paused,
+        paused_until_ms: record.paused_until_ms,
         waits_for_memory,
         blocked_worker: None,
         failures: failures.unwrap_or_default(),

@@ -54,7 +54,7 @@ const DISCARD: Options = strict(
 const MOVE: Options = strict(
     &[DRY_RUN],
     &[
-        "to", "address", "filter", "after", "until", "entries", "limit", "rate",
+        "to", "address", "filter", "after", "cursor", "until", "entries", "limit", "rate",
     ],
 );
 const ALARM_LIMITS: Options = strict(

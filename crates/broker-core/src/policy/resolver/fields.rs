@@ -126,7 +126,8 @@ impl Resolver<'_> {
                 .flag(rows::EXPIRE_ANYWHERE)
                 .unwrap_or(base.expire_anywhere),
             isolate_poison_messages: is_quorum
-                && (self.flag(rows::ISOLATE_POISON_MESSAGES)).unwrap_or(base.isolate_poison_messages),
+                && (self.flag(rows::ISOLATE_POISON_MESSAGES))
+                    .unwrap_or(base.isolate_poison_messages),
             record_acks: self.flag(rows::RECORD_ACKS).unwrap_or_default(),
             poison_loop_returns: self
                 .number(rows::POISON_LOOP_RETURNS)

@@ -287,14 +287,23 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
             self.cancel_consumer(*at, false);
         }
-        let had_consumer = leases.iter().any(|at| self.slots.get(*at).identity.is_some());
+        let had_consumer = leases
+            .iter()
+            .any(|at| self.slots.get(*at).identity.is_some());
         let mut requeues = Vec::new();
         for at in leases {
             // A client that a timeout has cancelled closes for that reason.
             let is_for_timeout = cause == ReturnCause::Timeout || timed_out.contains(&at);
             requeues.extend(self.unacked_positions(at).into_iter().map(|place| {
                 let is_exempt = is_for_timeout && self.is_exempt_from_timeout(place);
-                (place, if is_exempt { ReturnCause::Broker } else { cause })
+                (
+                    place,
+                    if is_exempt {
+                        ReturnCause::Broker
+                    } else {
+                        cause
+                    },
+                )
             }));
         }
         if channel == ABSENT {

@@ -81,7 +81,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             };
         }
         let messages = most.messages.min(allowed.into());
-        let step = self.dispatch_unpaced(now, (end, Amount { messages, ..most }), out, &mut may_take);
+        let step =
+            self.dispatch_unpaced(now, (end, Amount { messages, ..most }), out, &mut may_take);
         if let (DispatchStep::Delivered(amount), Some(state)) = (step, &mut self.failures) {
             state.pace.on_delivered(amount.messages as u32);
         }
@@ -195,7 +196,9 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Like [`Self::next_ready`], for `basic.get`, which takes a message in backoff if there is no other.
     pub fn next_for_get(&self) -> Option<EntryId> {
-        let place = self.next_position().or_else(|| self.backoff_positions().next());
+        let place = self
+            .next_position()
+            .or_else(|| self.backoff_positions().next());
         self.table.id_at(place?)
     }
 

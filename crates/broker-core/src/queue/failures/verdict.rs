@@ -188,7 +188,14 @@ mod tests {
         }
     }
 
-    const CAUSES: [ReturnCause; 6] = [Nack, Recover, Reject, Timeout, ChannelClosed, ConnectionLost];
+    const CAUSES: [ReturnCause; 6] = [
+        Nack,
+        Recover,
+        Reject,
+        Timeout,
+        ChannelClosed,
+        ConnectionLost,
+    ];
 
     #[test]
     fn each_cause_counts_only_in_its_circumstances() {
@@ -215,7 +222,11 @@ mod tests {
                 let counted = CAUSES.map(|cause| {
                     let mut failure = lone(cause);
                     change(&mut failure);
-                    if judge(&rules, &failure).counts { '+' } else { '-' }
+                    if judge(&rules, &failure).counts {
+                        '+'
+                    } else {
+                        '-'
+                    }
                 });
                 assert_eq!(String::from_iter(counted), expected, "row {row}, {is_set}");
             }

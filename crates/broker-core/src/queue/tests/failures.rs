@@ -69,7 +69,10 @@ fn dead_letters_allowed(worker: &Worker, limit: Option<u32>) -> usize {
 #[test]
 fn an_outage_of_a_busy_queue_is_ridden_out() {
     let workers = with_each_fault(&[SERIAL, prefetch(1, SERIAL), prefetch(300, CONCURRENT)]);
-    let cases = pairs(&pairs(&workers, &[None, Some(3)]), &[5 * SECOND, 10 * MINUTE]);
+    let cases = pairs(
+        &pairs(&workers, &[None, Some(3)]),
+        &[5 * SECOND, 10 * MINUTE],
+    );
     for_each(cases, |&((worker, limit), ms), seed| {
         let mut run = Run::new(&settings(limit), &[worker; 2], seed);
         run.publish(1_500);
@@ -80,11 +83,22 @@ fn an_outage_of_a_busy_queue_is_ridden_out() {
         assert!(faults <= 4_000 + ms / 100, "a hot loop of {faults}");
         run.is_outage = false;
         // A worker that hangs notices nothing until its timeout.
-        let unnoticed = if worker.fault == Fault::Hang { 2 * MINUTE } else { 0 };
+        let unnoticed = if worker.fault == Fault::Hang {
+            2 * MINUTE
+        } else {
+            0
+        };
         let left = run.queue.counts().messages();
         let at_once = 2 * worker.threads.min(worker.prefetch.into()) as u64;
-        run.finish(unnoticed + 10 * SECOND + left * 13 / at_once, "the recovery");
-        assert!(run.dead.len() <= dead_letters_allowed(&worker, limit), "{:?}", run.dead);
+        run.finish(
+            unnoticed + 10 * SECOND + left * 13 / at_once,
+            "the recovery",
+        );
+        assert!(
+            run.dead.len() <= dead_letters_allowed(&worker, limit),
+            "{:?}",
+            run.dead
+        );
     });
 }
 
@@ -95,16 +109,28 @@ fn an_outage_of_a_day_is_ridden_out_with_a_job_a_minute_or_a_backlog() {
         let mut run = Run::new(&settings(None), &[worker], seed);
         run.is_outage = true;
         run.publish(if has_backlog { 200 } else { 0 });
-        for _ in 0..if worker.fault == Fault::Nack { 24 * 60 } else { 90 } {
+        for _ in 0..if worker.fault == Fault::Nack {
+            24 * 60
+        } else {
+            90
+        } {
             run.publish((!has_backlog).into());
             run.run_for(MINUTE);
         }
-        assert!(run.faults <= 1_000 + run.elapsed_ms() / 500, "{}", run.faults);
+        assert!(
+            run.faults <= 1_000 + run.elapsed_ms() / 500,
+            "{}",
+            run.faults
+        );
         let report = run.queue.failure_report(run.now).expect("a report");
         assert_eq!(report.pattern, FailurePattern::Outage);
         run.is_outage = false;
         run.finish(3 * MINUTE, "the recovery");
-        assert!(run.dead.len() <= dead_letters_allowed(&worker, None), "{:?}", run.dead);
+        assert!(
+            run.dead.len() <= dead_letters_allowed(&worker, None),
+            "{:?}",
+            run.dead
+        );
     });
 }
 
@@ -117,10 +143,18 @@ fn repeated_outages_and_failovers_in_them_cost_no_more_jobs() {
         run.publish(400);
         run.is_outage = true;
         for _ in 0..4 {
-            run.run_for(if worker.fault == Fault::Hang { HOUR } else { MINUTE });
+            run.run_for(if worker.fault == Fault::Hang {
+                HOUR
+            } else {
+                MINUTE
+            });
             run.fail_over(&settings);
         }
-        assert!(run.dead.len() <= dead_letters_allowed(&worker, limit), "{:?}", run.dead);
+        assert!(
+            run.dead.len() <= dead_letters_allowed(&worker, limit),
+            "{:?}",
+            run.dead
+        );
         let lost = run.dead.len();
         for _ in 0..if limit.is_none() { 25 } else { 0 } {
             run.publish(20);
@@ -154,7 +188,10 @@ fn only_the_poison_job_is_dead_lettered() {
     for size in [1, 2, 9, 50, 2_000] {
         workers.extend([prefetch(size, SERIAL), prefetch(size, CONCURRENT)]);
     }
-    let cases = pairs(&pairs(&with_each_fault(&workers), &[None, Some(4)]), &[1, 3]);
+    let cases = pairs(
+        &pairs(&with_each_fault(&workers), &[None, Some(4)]),
+        &[1, 3],
+    );
     for_each(cases, |&((worker, limit), processes), seed| {
         expect_only_poison(&settings(limit), &vec![worker; processes], (seed, 12));
     });
@@ -230,8 +267,14 @@ fn a_lone_job_leaves_at_the_default_limit_unless_it_is_nacked() {
         run.run_for(HOUR);
         if worker.fault == Fault::Nack {
             let report = run.queue.failure_report(run.now).expect("a report");
-            assert_eq!((report.pattern, report.messages), (FailurePattern::Unwitnessed, 1));
-            assert_eq!(run.queue.declare_ok_counts().0 + run.queue.counts().unacked, 1);
+            assert_eq!(
+                (report.pattern, report.messages),
+                (FailurePattern::Unwitnessed, 1)
+            );
+            assert_eq!(
+                run.queue.declare_ok_counts().0 + run.queue.counts().unacked,
+                1
+            );
             run.publish(3);
             run.finish(2 * MINUTE, "the witnessed job");
         } else {
@@ -244,7 +287,10 @@ fn a_lone_job_leaves_at_the_default_limit_unless_it_is_nacked() {
 #[test]
 fn up_to_ten_messages_under_a_set_limit_behave_as_with_plain_counting() {
     let workers = [SERIAL, prefetch(1, SERIAL), CONCURRENT, batches(10)];
-    let cases = pairs(&pairs(&workers, &[Fault::Nack, Fault::Reject]), &pairs(&[0, 3, 20], &[1, 10]));
+    let cases = pairs(
+        &pairs(&workers, &[Fault::Nack, Fault::Reject]),
+        &pairs(&[0, 3, 20], &[1, 10]),
+    );
     for_each(cases, |&((worker, fault), (limit, jobs)), seed| {
         let [isolating, plain] = [true, false].map(|isolate_poison_messages| {
             let settings = QueueSettings {
@@ -284,29 +330,44 @@ fn one_broken_worker_of_three_costs_no_job() {
 
 #[test]
 fn good_jobs_among_many_bad_ones_are_not_slower_than_with_plain_counting() {
-    let workers = [SERIAL, prefetch(1, SERIAL), prefetch(2_000, SERIAL), CONCURRENT];
-    for_each(pairs(&workers, &[Fault::Nack, Fault::Reject]), |&(worker, fault), seed| {
-        let [isolating, plain] = [true, false].map(|isolate_poison_messages| {
-            let settings = QueueSettings {
-                isolate_poison_messages,
-                ..settings(None)
-            };
-            let mut run = Run::new(&settings, &[Worker { fault, ..worker }], seed);
-            run.is_bad = Box::new(|job| job % 2 == 0);
-            run.publish(1_000);
-            assert!(run.run_until(HOUR, |run| run.acked.len() == 500));
-            let elapsed_ms = run.elapsed_ms();
-            run.run_for(5 * MINUTE);
-            assert!(run.dead.len() >= 450, "only {} have left", run.dead.len());
-            elapsed_ms
-        });
-        assert!(isolating <= plain, "{isolating} ms instead of {plain}");
-    });
+    let workers = [
+        SERIAL,
+        prefetch(1, SERIAL),
+        prefetch(2_000, SERIAL),
+        CONCURRENT,
+    ];
+    for_each(
+        pairs(&workers, &[Fault::Nack, Fault::Reject]),
+        |&(worker, fault), seed| {
+            let [isolating, plain] = [true, false].map(|isolate_poison_messages| {
+                let settings = QueueSettings {
+                    isolate_poison_messages,
+                    ..settings(None)
+                };
+                let mut run = Run::new(&settings, &[Worker { fault, ..worker }], seed);
+                run.is_bad = Box::new(|job| job % 2 == 0);
+                run.publish(1_000);
+                assert!(run.run_until(HOUR, |run| run.acked.len() == 500));
+                let elapsed_ms = run.elapsed_ms();
+                run.run_for(5 * MINUTE);
+                assert!(run.dead.len() >= 450, "only {} have left", run.dead.len());
+                elapsed_ms
+            });
+            assert!(isolating <= plain, "{isolating} ms instead of {plain}");
+        },
+    );
 }
 
 #[test]
 fn a_run_of_bad_jobs_does_not_hide_the_good_ones_behind_it() {
-    let mut run = Run::new(&settings(None), &[Worker { fault_ms: 10, ..SERIAL }], 0);
+    let mut run = Run::new(
+        &settings(None),
+        &[Worker {
+            fault_ms: 10,
+            ..SERIAL
+        }],
+        0,
+    );
     run.is_bad = Box::new(|job| job <= 1_000);
     run.publish(2_000);
     // Plain counting needs 220 seconds.
@@ -384,21 +445,27 @@ fn single_active(limit: Option<u32>) -> QueueSettings {
 #[test]
 fn a_single_active_consumer_is_rid_of_a_poison_job_and_keeps_its_order() {
     let workers = with_each_fault(&[SERIAL, prefetch(1, SERIAL), CONCURRENT, batches(20)]);
-    for_each(pairs(&workers, &[None, Some(4)]), |&(worker, limit), seed| {
-        let mut run = Run::new(&single_active(limit), &[worker; 2], seed);
-        run.is_bad = Box::new(|job| job == 70);
-        run.publish(200);
-        run.finish(6 * HOUR, "the search");
-        assert_eq!(run.dead, [70]);
-        if worker.threads == 1 && worker.batch == 1 {
-            assert!(run.acked.is_sorted(), "{:?}", run.acked);
-        }
-    });
+    for_each(
+        pairs(&workers, &[None, Some(4)]),
+        |&(worker, limit), seed| {
+            let mut run = Run::new(&single_active(limit), &[worker; 2], seed);
+            run.is_bad = Box::new(|job| job == 70);
+            run.publish(200);
+            run.finish(6 * HOUR, "the search");
+            assert_eq!(run.dead, [70]);
+            if worker.threads == 1 && worker.batch == 1 {
+                assert!(run.acked.is_sorted(), "{:?}", run.acked);
+            }
+        },
+    );
 }
 
 #[test]
 fn in_an_outage_no_job_overtakes_one_that_plain_counting_would_still_have() {
-    let cases = pairs(&with_each_fault(&[prefetch(1, SERIAL)]), &[5 * SECOND, MINUTE, 20 * MINUTE]);
+    let cases = pairs(
+        &with_each_fault(&[prefetch(1, SERIAL)]),
+        &[5 * SECOND, MINUTE, 20 * MINUTE],
+    );
     for_each(cases, |&(worker, ms), seed| {
         let mut run = Run::new(&single_active(None), &[worker], seed);
         run.publish(100);
@@ -406,7 +473,11 @@ fn in_an_outage_no_job_overtakes_one_that_plain_counting_would_still_have() {
         run.run_for(ms);
         run.is_outage = false;
         run.finish(3 * MINUTE, "the recovery");
-        assert!(run.dead.len() <= dead_letters_allowed(&worker, None), "{:?}", run.dead);
+        assert!(
+            run.dead.len() <= dead_letters_allowed(&worker, None),
+            "{:?}",
+            run.dead
+        );
         for (at, job) in run.acked.iter().enumerate() {
             let is_overtaken = run.acked[..at].iter().any(|other| other > job);
             assert!(!is_overtaken || run.deliveries[job] > 21, "{:?}", run.acked);

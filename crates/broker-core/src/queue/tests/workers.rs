@@ -177,8 +177,15 @@ impl Run {
                 return is_done(self);
             }
             let next = self.next_event().clamp(self.now, end);
-            steps_at_once = if next == self.now { steps_at_once + 1 } else { 0 };
-            assert!(steps_at_once < 100, "the queue's deadline stays in the past");
+            steps_at_once = if next == self.now {
+                steps_at_once + 1
+            } else {
+                0
+            };
+            assert!(
+                steps_at_once < 100,
+                "the queue's deadline stays in the past"
+            );
             let mut channels = self.processes.iter().flat_map(|it| &it.channels);
             if channels.any(|it| it.waiting.is_empty() && it.running.is_empty())
                 && self.queue.counts().ready > 0
@@ -334,7 +341,10 @@ impl Run {
     /// The broker may read these frames one by one or all at once.
     fn return_prefetched(&mut self, (at, nth): (usize, usize), cause: ReturnCause) {
         let channel = &mut self.processes[at].channels[nth];
-        let (id, jobs) = (channel.id, Vec::from_iter(channel.waiting.drain(..).map(|it| it.0)));
+        let (id, jobs) = (
+            channel.id,
+            Vec::from_iter(channel.waiting.drain(..).map(|it| it.0)),
+        );
         for part in jobs.chunks([1, 7, usize::MAX][self.seed as usize % 3]) {
             self.requeue(id, part, cause);
         }

@@ -112,26 +112,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         found.is_some_and(|(groups, place)| groups.is_blocked(place))
     }
 
-    /// Returns the oldest message that is not waiting for its delivery time. Beside scheduled messages,
-    /// only the next ready ones and each consumer's first unacked one are considered.
-    pub fn oldest_unscheduled(&self) -> Option<EntryId> {
-        if self.oldest_scheduled().is_none() {
-            return self.table.ids_from(EntryId(0)).next().map(|(id, _)| id);
-        }
-        let held = self
-            .slots
-            .iter()
-            .filter_map(|(_, slot)| slot.unacked.first());
-        let held = held.map(|hold| self.unacked_slab.get(hold).position);
-        self.table.id_at(
-            self.ready
-                .heads()
-                .map(|head| head.position)
-                .chain(held)
-                .min()?,
-        )
-    }
-
     /// Returns the memory of the indexes of scheduled messages, groups and keys, in O(1). What empty
     /// indexes keep for later use is not counted.
     #[inline]
