@@ -1,7 +1,6 @@
-//! A queue with `x-isolate-poison-messages` finds the job that crashes its worker.
+//! A queue with a single active consumer finds the job that crashes its worker, and keeps its order.
 
-use integration_tests::{Channel, ConsumerSpec, QueueSpec, Value, expect_soon};
-use serde_json::json;
+use integration_tests::{Channel, ConsumerSpec, QueueSpec, Value};
 
 use crate::local_cluster::{TestCluster, others};
 
@@ -11,7 +10,6 @@ const POISON: usize = 437;
 fn fill(channel: &Channel) {
     channel.declare(&QueueSpec::quorum("dead"));
     let queue = QueueSpec::quorum("q")
-        .argument("x-isolate-poison-messages", true)
         .argument("x-single-active-consumer", true)
         .argument("x-delivery-limit", 3)
         .argument("x-dead-letter-exchange", "")
@@ -51,15 +49,8 @@ fn only_the_poison_job_is_dead_lettered_and_its_attempts_show_the_search() {
     let (mut done, mut crashes) = (Vec::new(), 0);
     while work(&cluster.channel(near), &mut done) {
         crashes += 1;
-        if crashes == 1 {
-            let text = "no consumers: 563 messages ready; looking for a poison message after a \
-                        consumer's crash: 563 suspects waiting, and 0 trials in progress";
-            expect_soon("the diagnosis", &json!(text), || {
-                cluster.http(far).get("/api/queues/%2F/q/why")["text"].clone()
-            });
-        }
     }
-    assert_eq!((done, crashes), (healthy_jobs(), 8));
+    assert_eq!((done, crashes), (healthy_jobs(), 6));
     let letter = cluster.channel(far).get_soon("dead");
     assert_eq!(letter.text(), POISON.to_string());
     let Some(Value::Array(attempts)) = letter.properties.get("x-death-attempts") else {
@@ -72,7 +63,7 @@ fn only_the_poison_job_is_dead_lettered_and_its_attempts_show_the_search() {
         _ => None,
     });
     let suspects = Vec::from_iter(suspects.flatten());
-    assert_eq!(suspects, [563, 71, 9, 2, 1, 1, 1, 1]);
+    assert_eq!(suspects, [563, 563, 1, 1, 1, 1]);
 }
 
 #[test]

@@ -370,9 +370,22 @@ impl<C: ContentHandle> QueueMachine<C> {
         report.overdue = late.len() as u32;
         let ids = late.iter().filter_map(|place| self.table.id_at(*place));
         report.entries = ids.collect();
-        let requeues = Vec::from_iter(late.into_iter().map(|place| {
-            let counts =
-                is_attempt && place == oldest.position || !self.is_exempt_from_timeout(place);
+        // In a worker that runs batches, any of them may be the one that hangs.
+        let are_suspects = is_attempt
+            && self.rules.isolates
+            && self.rules.counts_towards_limit(ReturnCause::Timeout);
+        let is_all = are_suspects
+            && action == TimeoutAction::CloseChannel
+            && self.slots.get(at).unacked.len() <= WORK_PER_CALL_MAX;
+        let ended = if is_all {
+            self.unacked_positions(at)
+        } else {
+            late
+        };
+        let requeues = Vec::from_iter(ended.into_iter().map(|place| {
+            let counts = are_suspects
+                || is_attempt && place == oldest.position
+                || !self.is_exempt_from_timeout(place);
             let cause = if counts {
                 ReturnCause::Timeout
             } else {

@@ -140,6 +140,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         if cause.is_loss() {
             incident.company = incident.company.max(self.company_of_loss(now, &incident));
+        } else if cause == ReturnCause::Timeout && incident.worst.1 == 1 {
+            // Until more is known, the others have only waited behind the oldest.
+            incident.company = None;
         }
         incident.is_in_streak = verdict::is_singled_out(incident.worst.1, incident.company);
         Some(incident)
@@ -240,9 +243,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         state.backoffs.earn_retry();
         state.is_unsorted |= is_ordered;
         // A fixed delay would keep the messages of a crash together for ever.
-        let backoff = wait.filter(|(_, kind)| {
-            !is_ordered && (!is_delayed || cause.is_loss() && *kind == BackoffKind::Together)
-        });
+        let is_spread = |kind| kind == BackoffKind::Together && circumstances.has_one_cause();
+        let backoff = wait.filter(|(_, kind)| !is_ordered && (!is_delayed || is_spread(*kind)));
         if is_delayed {
             // The application has chosen its own pace.
         } else if is_ordered && wait.is_some() {
@@ -302,7 +304,12 @@ impl<C: ContentHandle> QueueMachine<C> {
             held: requeue.held,
             reason,
         });
-        let (streak, is_outage) = (evidence.streak(), evidence.is_outage());
+        let is_outage = evidence.is_outage();
+        let streak = if is_sign {
+            evidence.unanswered()
+        } else {
+            evidence.streak()
+        };
         let consumer = delivery.map(|(_, at)| at);
         let is_consumer_in_doubt = is_singled_out
             && streak <= STREAK_MAX
@@ -363,7 +370,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Chooses a time below the verdict's bound. The messages of an incident get one part of that
-    /// span each, which separates them and keeps their order.
+    /// span each, in their order. The oldest is the likeliest cause, and gets the last part.
     fn random_wait(
         &self,
         place: TablePosition,
@@ -376,7 +383,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         let wait = match kind {
             BackoffKind::Alone => offset,
             BackoffKind::Together => {
-                (u64::from(incident.judged) * bound.0 + offset) / u64::from(incident.size)
+                let part = incident.judged.checked_sub(1).unwrap_or(incident.size - 1);
+                (u64::from(part) * bound.0 + offset) / u64::from(incident.size)
             }
         };
         Some((Millis(wait + 1), kind))

@@ -1,6 +1,8 @@
 //! What a driver needs to count the deliveries and requeues that are lost in a crash or with a
 //! leader: which deliveries to log, and how to requeue them afterwards.
 
+use rustc_hash::FxHashSet;
+
 use super::effect::Effects;
 use super::entry::EntryId;
 use super::handle::ContentHandle;
@@ -123,7 +125,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let counts = self.rules.counts_towards_limit(cause);
         // With isolation, only such a requeue would certainly have left a count.
         let is_exact = counts && self.rules.is_delivery_limit_set && !cause.is_loss();
-        let mut requeues = Vec::new();
+        let (mut requeues, mut known) = (Vec::new(), FxHashSet::default());
         for (id, acquired_count) in deliveries {
             self.end_superseded(id, |_| true);
             // The end of a delay is not logged, so a message that was delivered can be delayed here.
@@ -137,6 +139,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 && (message.acquired_count <= acquired_count
                     || counts && message.delivery_count == 0 && !self.rules.isolates
                     || is_exact && message.delivery_count == 0 && message.acquired_count == 1)
+                && known.insert(id)
             {
                 message.acquired_count = message.acquired_count.max(acquired_count);
                 requeues.push((place, cause));

@@ -4,6 +4,9 @@
 //! that fail together add one, because any of them may have been the cause. A long streak is an
 //! *outage*, which the next ack ends.
 //!
+//! Jobs that began before an outage can still be acked during it. Such an ack ends the streak, but
+//! leaves its messages *unanswered* until a later delivery is acked. Only ten of those are blamed.
+//!
 //! A *witness* against a failed message is another message that has been acked since.
 
 use std::sync::Arc;
@@ -33,8 +36,9 @@ pub(in crate::queue) struct FailureRecord {
     pub(super) lone_failures: u32,
     /// Whether the last one has counted.
     pub(super) is_counted: bool,
-    /// The value of `Evidence::acks` when it last joined the streak.
+    /// The numbers of the last streak and of the last unanswered set that it has joined.
     streak: Option<u64>,
+    unanswered: Option<u64>,
     baseline: Baseline,
 }
 
@@ -61,13 +65,35 @@ pub(super) struct LatestFailure {
     pub(super) reason: Option<Arc<str>>,
 }
 
+/// Counts distinct messages. Each of them remembers the number of the set that it has joined.
+#[derive(Debug, Default)]
+struct MessageSet {
+    number: u64,
+    len: u32,
+}
+
+impl MessageSet {
+    /// Returns whether the message with this mark is new.
+    fn insert(&mut self, mark: &mut Option<u64>) -> bool {
+        let is_new = mark.replace(self.number) != Some(self.number);
+        self.len = self.len.saturating_add(is_new.into());
+        is_new
+    }
+
+    fn clear(&mut self) {
+        (self.number, self.len) = (self.number + 1, 0);
+    }
+}
+
 #[derive(Debug, Default)]
 pub(in crate::queue) struct Evidence {
-    acks: u64,
     witnesses: u64,
     newest_witness: Option<DeliveryOrder>,
-    streak: u32,
+    streak: MessageSet,
     streak_since: Timestamp,
+    unanswered: MessageSet,
+    /// The delivery of the first unanswered message.
+    first_unanswered: Option<DeliveryOrder>,
     is_outage: bool,
     /// The outages that have ended.
     outages: u32,
@@ -76,7 +102,12 @@ pub(in crate::queue) struct Evidence {
 
 impl Evidence {
     pub(super) fn streak(&self) -> u32 {
-        self.streak
+        self.streak.len
+    }
+
+    /// Returns the number of unanswered messages, which include those of the streak.
+    pub(super) fn unanswered(&self) -> u32 {
+        self.unanswered.len
     }
 
     pub(super) fn is_outage(&self) -> bool {
@@ -93,8 +124,11 @@ impl Evidence {
 
     /// Ends the streak and any outage.
     pub(super) fn on_ack(&mut self, delivery: DeliveryOrder, record: Option<&FailureRecord>) {
-        self.acks += 1;
-        self.streak = 0;
+        self.streak.clear();
+        if Some(delivery) >= self.first_unanswered {
+            self.unanswered.clear();
+            self.first_unanswered = None;
+        }
         self.outages += u32::from(std::mem::take(&mut self.is_outage));
         // A message that has failed repeatedly shows only that the consumers have recovered.
         if record.is_none_or(|record| record.lone_failures < 2) {
@@ -125,6 +159,7 @@ impl Evidence {
                 lone_failures: 0,
                 is_counted: false,
                 streak: None,
+                unanswered: None,
                 baseline,
             },
         }
@@ -141,26 +176,26 @@ impl Evidence {
 
     /// Begins with a streak that is too long for any failure to count.
     pub(super) fn inherit_streak(&mut self, now: Timestamp) {
-        (self.streak, self.streak_since) = (STREAK_MAX + 1, now);
+        (self.streak.len, self.unanswered.len) = (STREAK_MAX + 1, STREAK_MAX + 1);
+        self.streak_since = now;
     }
 
     /// Adds a message to the streak. Returns false if it is there already.
     pub(super) fn join_streak(&mut self, now: Timestamp, record: &mut FailureRecord) -> bool {
-        if record.streak.replace(self.acks) == Some(self.acks) {
-            return false;
-        }
-        if self.streak == 0 {
+        if self.streak.len == 0 {
             self.streak_since = now;
         }
-        self.streak = self.streak.saturating_add(1);
-        true
+        self.unanswered.insert(&mut record.unanswered);
+        self.first_unanswered
+            .get_or_insert(record.baseline.delivery);
+        self.streak.insert(&mut record.streak)
     }
 
     /// Notes a failure, which may begin an outage.
     pub(super) fn on_failure(&mut self, mut failure: LatestFailure) {
         let is_old = failure.at.since(self.streak_since) >= OUTAGE_AFTER;
-        self.is_outage |= self.streak > STREAK_MAX && is_old || self.streak > OUTAGE_STREAK;
-        let earlier = self.latest.take().filter(|_| self.streak > 1);
+        self.is_outage |= self.streak() > STREAK_MAX && is_old || self.streak() > OUTAGE_STREAK;
+        let earlier = self.latest.take().filter(|_| self.streak() > 1);
         failure.reason = failure.reason.or(earlier.and_then(|it| it.reason));
         self.latest = Some(failure);
     }

@@ -115,7 +115,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if !state.pace.is_paused() && std::mem::take(&mut state.is_unsorted) {
             self.ready.sort_returned();
         }
-        if state.evidence.streak() == 0 && !has_histories && !self.is_slowed() {
+        if state.evidence.unanswered() == 0 && !has_histories && !self.is_slowed() {
             self.failures = None;
         } else if let Some(probe) = ended_pause.and_then(|nth| self.probe(nth, is_outage)) {
             self.end_wait(probe);

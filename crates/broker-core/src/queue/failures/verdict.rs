@@ -21,6 +21,8 @@ const BACKOFF_MAX: Millis = Millis(5_000);
 /// Messages that have failed together are spread over this many times as long as they were held,
 /// so that the next failure has fewer of them.
 const SPREAD_FACTOR: u64 = 8;
+/// Messages that are still nacked together at this failure belong to a batch.
+const BATCH_FAILURES: u32 = 5;
 const SPREAD_MAX: Millis = Millis(30 * 60_000);
 
 /// A delivery that ends in a requeue.
@@ -38,7 +40,7 @@ pub(super) struct Requeue {
 impl Requeue {
     /// Returns for how long the delivery may have run before it failed, or 0 if it was only held.
     fn time_to_failure(&self) -> Millis {
-        if self.held <= RECENT || self.uncounted >= EXCUSED_MAX {
+        if !self.cause.is_loss() || self.held <= RECENT || self.uncounted >= EXCUSED_MAX {
             self.held
         } else {
             Millis(0)
@@ -56,7 +58,8 @@ pub(super) struct Circumstances {
     pub(super) failures: u32,
     /// The most failures of another message that may have caused this one.
     pub(super) company: Option<u32>,
-    /// The queue's streak, including this failure.
+    /// The queue's streak, including this failure. For a message that may be the sign of an outage,
+    /// all unanswered ones.
     pub(super) streak: u32,
     pub(super) is_outage: bool,
     /// Whether other messages have succeeded since the message first failed.
@@ -65,6 +68,15 @@ pub(super) struct Circumstances {
     pub(super) consumer_failures: u32,
     /// Whether the consumer may be broken, while a working one is too busy to try the message.
     pub(super) is_consumer_in_doubt: bool,
+}
+
+impl Circumstances {
+    /// Returns whether the deliveries of the incident have surely failed for one of them. Separate
+    /// nacks can also just happen to arrive together, but not again and again.
+    pub(super) fn has_one_cause(&self) -> bool {
+        let cause = self.requeue.cause;
+        cause.is_loss() || cause == ReturnCause::Timeout || self.failures >= BATCH_FAILURES
+    }
 }
 
 /// What follows from a failure.
@@ -112,14 +124,22 @@ pub(super) fn judge(rules: &QueueRules, failure: &Circumstances) -> Verdict {
     let bound = doubled(failure.failures.saturating_sub(2));
     let backoff = if is_exact && counts || failure.failures == 1 && !failure.is_outage {
         None
-    } else if is_singled_out || failure.is_outage {
+    } else if is_singled_out {
         Some((bound, BackoffKind::Alone))
     } else {
-        let spread = (failure.requeue.time_to_failure().0).saturating_mul(SPREAD_FACTOR);
-        let bound = bound.max(Millis(spread).min(SPREAD_MAX));
-        Some((bound, BackoffKind::Together))
+        Some((bound.max(spread(failure)), BackoffKind::Together))
     };
     Verdict { counts, backoff }
+}
+
+/// Returns the span over which messages that have failed together are to be spread.
+fn spread(failure: &Circumstances) -> Millis {
+    let span = Millis((failure.requeue.time_to_failure().0).saturating_mul(SPREAD_FACTOR));
+    match failure.requeue.cause {
+        cause if cause.is_loss() => span.min(SPREAD_MAX),
+        _ if failure.has_one_cause() => span.min(RECENT),
+        _ => Millis(0),
+    }
 }
 
 /// Returns whether a message has failed alone, or twice as often as any that failed with it.
@@ -139,11 +159,7 @@ pub(super) fn is_exact(rules: &QueueRules, cause: ReturnCause, incident_size: u3
 /// Returns how long a single active consumer must be left with a few messages, so that the next
 /// failure of this kind has only those.
 pub(super) fn ordered_step(failure: &Circumstances) -> Millis {
-    if failure.requeue.cause.is_loss() || failure.company.is_some() {
-        Millis(failure.requeue.time_to_failure().0.saturating_mul(2)).min(SPREAD_MAX)
-    } else {
-        Millis(0)
-    }
+    Millis(failure.requeue.time_to_failure().0.saturating_mul(2))
 }
 
 /// Returns the first bound of a wait, doubled so many times.

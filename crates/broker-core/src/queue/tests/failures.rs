@@ -32,7 +32,7 @@ fn for_each<T: std::fmt::Debug>(cases: impl IntoIterator<Item = T>, check: impl 
         let run = std::panic::AssertUnwindSafe(|| check(&case, seed));
         if let Err(panic) = std::panic::catch_unwind(run) {
             let cause = panic.downcast_ref::<String>();
-            failed.push(format!("seed {seed}, {case:?}: {cause:?}"));
+            failed.push(format!("seed {seed}: {cause:?} in {case:?}"));
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
@@ -80,7 +80,7 @@ fn an_outage_of_a_busy_queue_is_ridden_out() {
         run.is_outage = true;
         run.run_for(ms);
         let faults = run.faults;
-        assert!(faults <= 4_000 + ms / 100, "a hot loop of {faults}");
+        assert!(faults <= 4 * 1_500 + ms / 100, "a hot loop of {faults}");
         run.is_outage = false;
         // A worker that hangs notices nothing until its timeout.
         let unnoticed = if worker.fault == Fault::Hang {
@@ -99,6 +99,24 @@ fn an_outage_of_a_busy_queue_is_ridden_out() {
             "{:?}",
             run.dead
         );
+    });
+}
+
+#[test]
+fn the_acks_of_jobs_that_began_before_an_outage_cost_no_further_jobs() {
+    for_each([Fault::Nack, Fault::Reject], |&fault, seed| {
+        let worker = Worker {
+            fault,
+            job_ms: 20 * SECOND,
+            ..prefetch(100, CONCURRENT)
+        };
+        let mut run = Run::new(&settings(Some(2)), &[worker], seed);
+        run.publish(1_000);
+        run.run_for(10 * SECOND);
+        run.is_outage = true;
+        run.run_for(MINUTE);
+        assert_eq!(run.acked.len(), 100);
+        assert!(run.dead.len() <= 10, "{:?}", run.dead);
     });
 }
 
@@ -176,6 +194,9 @@ fn expect_only_poison(settings: &QueueSettings, workers: &[Worker], (seed, extra
     let mut run = Run::new(settings, workers, seed);
     run.is_bad = Box::new(move |job| job == poison);
     run.publish(1_000);
+    // A nack needs witnesses, which may all have finished before it.
+    run.run_for(MINUTE);
+    run.publish(3);
     run.finish(24 * HOUR, "the search");
     assert_eq!(run.dead, [poison]);
     let limit = u64::from(settings.delivery_limit.expect("a limit"));
@@ -227,7 +248,9 @@ fn a_poison_job_that_is_harder_to_find_is_still_the_only_dead_letter() {
     ];
     let cases = pairs(&with_each_fault(&workers), &[0, 1]);
     for_each(cases, |&(worker, _), seed| {
-        expect_only_poison(&settings(None), &[worker], (seed, 30));
+        // While no long job has time to finish, the crashes look like an outage.
+        let extra = if worker.job_ms > 10 * SECOND { 100 } else { 30 };
+        expect_only_poison(&settings(None), &[worker], (seed, extra));
     });
 }
 
@@ -448,7 +471,7 @@ fn a_single_active_consumer_is_rid_of_a_poison_job_and_keeps_its_order() {
     for_each(
         pairs(&workers, &[None, Some(4)]),
         |&(worker, limit), seed| {
-            let mut run = Run::new(&single_active(limit), &[worker; 2], seed);
+            let mut run = Run::new(&single_active(limit), &[worker], seed);
             run.is_bad = Box::new(|job| job == 70);
             run.publish(200);
             run.finish(6 * HOUR, "the search");

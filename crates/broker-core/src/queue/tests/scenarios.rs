@@ -1,6 +1,7 @@
 //! Scripted tests of the queue rules, in the language of `script`. Each test covers one rule of the
 //! reference.
 
+mod backoff;
 mod consumers;
 mod controls;
 mod dead_letters;

@@ -195,6 +195,7 @@ impl ScriptRunner {
                 assert!(self.queue.set_application_reason(channel, id, rest[2]));
             }
             "retry-dead-letters" => self.queue.retry_dead_letters(&mut self.out),
+            "retry-now" => drop(self.queue.retry_now(self.now, u32::MAX, &mut self.out)),
             "touch" => self.queue.touch(self.now),
             "advance" => self.advance(number(rest[0])),
             "purge" => drop(self.queue.purge(u32::MAX, &mut self.out)),
@@ -266,6 +267,8 @@ impl ScriptRunner {
         self.settings = QueueSettings::of_kind(kind, &QuorumDefaults::default());
         // Scripts turn it on with `default-queue`, because it makes every dead letter a pending one.
         self.settings.default_dead_letter_queue = false;
+        // Likewise with `isolate`, because it makes a message wait for a random time.
+        self.settings.isolate_poison_messages = false;
         self.configure(&words[1..]);
         self.queue = QueueMachine::new(kind, &self.settings, self.now);
     }
@@ -285,6 +288,7 @@ impl ScriptRunner {
                 "at-least-once" => s.dead_letter_strategy = DeadLetterStrategy::AtLeastOnce,
                 "at-most-once" => s.dead_letter_strategy = DeadLetterStrategy::AtMostOnce,
                 "default-queue" => s.default_dead_letter_queue = value != "no",
+                "isolate" => s.isolate_poison_messages = value != "no",
                 "sac" => s.single_active_consumer = true,
                 "max-consumers" => s.max_consumers = limit(value),
                 "max-prefetch" => s.max_prefetch = limit(value).map(|limit| limit as u16),

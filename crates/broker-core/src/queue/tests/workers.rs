@@ -141,14 +141,10 @@ impl Run {
     /// Adds jobs, which are numbered from 1.
     pub(super) fn publish(&mut self, jobs: u64) {
         for _ in 0..jobs {
-            let entry = self.next_entry();
+            self.last_id += 1;
+            let entry = Entry::new(EntryId((self.seed << 20) + self.last_id), self.last_id, 1);
             self.queue.enqueue(self.now, entry, &mut self.out);
         }
-    }
-
-    pub(super) fn next_entry(&mut self) -> Entry<u64> {
-        self.last_id += 1;
-        Entry::new(EntryId((self.seed << 20) + self.last_id), self.last_id, 1)
     }
 
     pub(super) fn elapsed_ms(&self) -> u64 {
