@@ -72,6 +72,7 @@ impl FileParameter {
             value: self.value.clone(),
             author: ParameterAuthor::File(node),
             hides_passwords: false,
+            pauses: false,
         }
     }
 }

@@ -77,6 +77,7 @@ pub use group_demand::GroupDemand;
 pub use group_recovery::{GroupRecovery, RecoveryStep};
 pub use groups::{GROUPS_MAX, GroupChange, ReplicaGroups};
 pub use initial::initial_changes;
+pub(crate) use limits::MAX_QUEUES;
 pub use limits::{BYTE_LIMITS, TenantCounts, USER_LIMITS, VHOST_LIMITS};
 pub(crate) use migrate::has_changed_default;
 pub use nodes::ClusterMembership;

@@ -24,7 +24,11 @@ use crate::time::Millis;
 pub fn check_change(change: &MetadataChange) -> Result<()> {
     use MetadataChange as C;
     match change {
-        C::DeclareQueue(wanted) => {
+        C::DeclareQueue(wanted)
+        | C::ImportQueue {
+            declaration: wanted,
+            ..
+        } => {
             check_depth(
                 wanted.arguments.depth(),
                 format_args!("the argument table of queue '{}'", wanted.queue),

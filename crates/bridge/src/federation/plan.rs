@@ -134,6 +134,7 @@ mod tests {
                 value: serde_json::from_value(json!({"uri": "amqp://h"})).unwrap(),
                 author: ParameterAuthor::Operator,
                 hides_passwords: false,
+                pauses: false,
             },
             MetadataChange::ReplaceFilePolicies {
                 policies: Vec::new(),

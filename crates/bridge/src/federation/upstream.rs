@@ -572,6 +572,7 @@ mod tests {
                 value: value(json),
                 author: ParameterAuthor::Unknown,
                 hides_passwords: false,
+                pauses: false,
             };
             metadata.apply(&change).unwrap();
         }
@@ -622,6 +623,7 @@ mod tests {
                     value: value(json),
                     author,
                     hides_passwords: false,
+                    pauses: false,
                 };
                 metadata.apply(&change).unwrap();
             }

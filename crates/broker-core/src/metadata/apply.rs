@@ -2,10 +2,11 @@
 //! and apply it.
 
 use super::event::MetadataEvent;
+use super::queue::QueueLimits;
 use super::reconfigure::ChangedPolicies;
 use super::{
-    ClusterDefaults, DefaultQueueSettings, Metadata, MetadataChange, MetadataOutcome, UserRecord,
-    binding, exchange, limits,
+    ClusterDefaults, DefaultQueueSettings, Metadata, MetadataChange, MetadataOutcome, Parameter,
+    UserRecord, binding, exchange, limits,
 };
 use crate::names::UserName;
 use crate::refusal::Result;
@@ -144,7 +145,12 @@ impl Metadata {
                 .check_delete_exchange(vhost, exchange, *if_unused)
                 .map(|_| ()),
             C::CreateDefaultDeadLetterQueue(wanted) => self.vhost(&wanted.vhost).map(|_| ()),
-            C::DeclareQueue(declaration) => self.check_declare_queue(declaration).map(|_| ()),
+            C::DeclareQueue(declaration) | C::ImportQueue { declaration, .. } => self
+                .check_declare_queue(declaration, QueueLimits::of(change))
+                .map(drop),
+            C::SetNamedQueuePaused { vhost, queue, .. } => {
+                self.queue_to_pause(vhost, queue).map(drop)
+            }
             C::DeleteQueue(deletion) => self.check_delete_queue(deletion).map(|_| ()),
             C::SetQueueArguments {
                 vhost,
@@ -244,6 +250,8 @@ impl Metadata {
             | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }
             | C::DeclareQueue(_)
+            | C::ImportQueue { .. }
+            | C::SetNamedQueuePaused { .. }
             | C::CreateDefaultDeadLetterQueue(_)
             | C::DeleteQueue(_)
             | C::RemoveQueue { .. }
@@ -399,9 +407,20 @@ impl Metadata {
                 value,
                 author,
                 hides_passwords,
+                pauses,
             } => {
-                let author = (author, *hides_passwords);
-                self.set_parameter(component, vhost, name, value, author, events)
+                let parameter = Parameter {
+                    component: component.clone(),
+                    vhost: vhost.clone(),
+                    name: name.clone(),
+                    value: value.clone(),
+                    author: author.clone(),
+                    hides_passwords: *hides_passwords,
+                    paused: *pauses,
+                    pause_cause: None,
+                    is_of_release_0_2_0: false,
+                };
+                self.set_parameter(parameter, events)
             }
             C::SetParameterPaused {
                 component,
@@ -463,7 +482,9 @@ impl Metadata {
             C::CreateDefaultDeadLetterQueue(wanted) => {
                 self.create_default_dead_letter_queue(wanted, events)
             }
-            C::DeclareQueue(declaration) => self.declare_queue(declaration, events),
+            C::DeclareQueue(declaration) | C::ImportQueue { declaration, .. } => {
+                self.declare_queue(declaration, QueueLimits::of(change), events)
+            }
             C::DeleteQueue(deletion) => self.delete_queue(deletion, events),
             C::RemoveQueue { queue, why } => {
                 self.remove_queue(*queue, *why, events);
@@ -475,6 +496,17 @@ impl Metadata {
                 until_ms,
             } => {
                 self.set_queue_paused(*queue, *paused, *until_ms, events);
+                Ok(())
+            }
+            C::SetNamedQueuePaused {
+                vhost,
+                queue,
+                paused,
+                until_ms,
+            } => {
+                if let Some(id) = self.queue_to_pause(vhost, queue)? {
+                    self.set_queue_paused(id, *paused, *until_ms, events);
+                }
                 Ok(())
             }
             C::EndPause { queue, until_ms } => {

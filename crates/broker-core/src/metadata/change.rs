@@ -148,6 +148,10 @@ pub enum MetadataChange {
         /// See `Parameter::hides_passwords`. It needs `Feature::SafeDefaults`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         hides_passwords: bool,
+        /// Whether the link is paused in the same step, so that it never starts. It needs
+        /// `Feature::SafeDefaults`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pauses: bool,
     },
     /// Pauses or resumes the link of a runtime parameter. Does nothing if there is none.
     SetParameterPaused {
@@ -191,6 +195,13 @@ pub enum MetadataChange {
 
     /// Creates a queue, or confirms that an equivalent one exists.
     DeclareQueue(QueueDeclaration),
+    /// Like `DeclareQueue`, but also beyond the `max-queues` of its user. Only an administrator's import
+    /// may propose it. It needs `Feature::SafeDefaults`.
+    ImportQueue {
+        declaration: QueueDeclaration,
+        /// Whether the `max-queues` of the vhost may be exceeded too.
+        may_exceed_vhost_limit: bool,
+    },
     /// Creates the default dead-letter queue, unless a queue has its name.
     CreateDefaultDeadLetterQueue(QueueDeclaration),
     /// Deletes a queue by name, on behalf of a client. Does nothing if it does not exist.
@@ -212,6 +223,14 @@ pub enum MetadataChange {
         queue: QueueId,
         paused: bool,
         /// The end time of the pause, in place of any earlier one. It needs `Feature::SafeDefaults`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        until_ms: Option<u64>,
+    },
+    /// Like `SetQueuePaused`, for a queue whose id is not known yet. It needs `Feature::SafeDefaults`.
+    SetNamedQueuePaused {
+        vhost: VhostName,
+        queue: QueueName,
+        paused: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until_ms: Option<u64>,
     },
@@ -321,6 +340,16 @@ impl MetadataChange {
         match self {
             Self::ApplyFiles(files) => &files.changes,
             other => std::slice::from_ref(other),
+        }
+    }
+
+    /// Returns the declaration of `DeclareQueue` or `ImportQueue`.
+    pub fn queue_declaration(&self) -> Option<&QueueDeclaration> {
+        match self {
+            Self::DeclareQueue(declaration) | Self::ImportQueue { declaration, .. } => {
+                Some(declaration)
+            }
+            _ => None,
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{LimitError, Refusal, Result, Tenant, TenantLimitKind};
 
-pub(super) const MAX_QUEUES: &str = "max-queues";
+pub(crate) const MAX_QUEUES: &str = "max-queues";
 const MAX_CONNECTIONS: &str = "max-connections";
 const MAX_CHANNELS: &str = "max-channels";
 const MAX_CONSUMERS: &str = "max-consumers";

@@ -80,38 +80,30 @@ impl Metadata {
         }
     }
 
+    /// Stores a parameter. It keeps the pause and the release of the one that it replaces.
     pub(super) fn set_parameter(
         &mut self,
-        component: &str,
-        vhost: &VhostName,
-        name: &str,
-        value: &PolicyValue,
-        (author, hides_passwords): (&ParameterAuthor, bool),
+        mut parameter: Parameter,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
-        self.check_set_parameter(component, vhost, name)?;
-        let before = self.parameter(component, vhost, name);
-        let parameter = Parameter {
-            component: component.into(),
-            vhost: vhost.clone(),
-            name: name.into(),
-            value: value.clone(),
-            author: author.clone(),
-            hides_passwords,
-            paused: before.is_some_and(|before| before.paused),
-            pause_cause: before.and_then(|before| before.pause_cause),
-            is_of_release_0_2_0: before.is_some_and(|before| before.is_of_release_0_2_0),
-        };
-        let key = (parameter.component.clone(), parameter.name.clone());
+        let (component, name) = (parameter.component.clone(), parameter.name.clone());
+        let vhost = parameter.vhost.clone();
+        self.check_set_parameter(&component, &vhost, &name)?;
+        if let Some(before) = self.parameter(&component, &vhost, &name) {
+            parameter.paused |= before.paused;
+            parameter.pause_cause = before.pause_cause;
+            parameter.is_of_release_0_2_0 = before.is_of_release_0_2_0;
+        }
+        let key = (component.clone(), name.clone());
         let created = self
-            .vhost_mut(vhost)?
+            .vhost_mut(&vhost)?
             .parameters
             .insert(key, parameter)
             .is_none();
         events.push(MetadataEvent::ParameterSet {
-            component: component.into(),
-            vhost: vhost.clone(),
-            name: name.into(),
+            component,
+            vhost,
+            name,
             created,
         });
         Ok(())

@@ -6,7 +6,9 @@ use super::event::MetadataEvent;
 use super::record::QueueRecord;
 use super::{Feature, Metadata, MetadataChange};
 use crate::ids::QueueId;
-use crate::refusal::Result;
+use crate::names::{QueueName, VhostName};
+use crate::refusal::{Refusal, Result, StreamError};
+use crate::settings::QueueKind;
 
 impl Metadata {
     /// Returns the change that pauses a queue, until the wall time `until_ms` if that is given.
@@ -29,6 +31,19 @@ impl Metadata {
         let due = self.pause_ends.iter().filter(|(_, at)| **at <= now_ms);
         due.map(|(&queue, &until_ms)| MetadataChange::EndPause { queue, until_ms })
             .collect()
+    }
+
+    /// Returns the id of a queue, if it exists. A stream is refused, because it cannot be paused.
+    pub(super) fn queue_to_pause(
+        &self,
+        vhost: &VhostName,
+        queue: &QueueName,
+    ) -> Result<Option<QueueId>> {
+        let found = self.vhost(vhost)?.queue(queue.as_str());
+        if found.is_some_and(|record| record.kind == QueueKind::Stream) {
+            return Err(Refusal::stream(StreamError::Action, queue, vhost));
+        }
+        Ok(found.map(|record| record.id))
     }
 
     pub(super) fn set_queue_paused(

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use amqp::Table;
 
-use super::change::{QueueDeclaration, QueueDeleteReason, QueueDeletion};
+use super::change::{MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion};
 use super::event::MetadataEvent;
 use super::exchange::RESERVED_PREFIX;
 use super::queue_checks::{
@@ -43,15 +43,37 @@ pub(super) enum DeclareQueueAction {
     Exists(Arc<QueueRecord>),
 }
 
+/// The tenants whose `max-queues` a declaration must keep to. The cluster's limit always applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum QueueLimits {
+    VhostAndUser,
+    Vhost,
+    Neither,
+}
+
+impl QueueLimits {
+    pub(super) fn of(change: &MetadataChange) -> Self {
+        match change {
+            MetadataChange::ImportQueue {
+                may_exceed_vhost_limit: true,
+                ..
+            } => Self::Neither,
+            MetadataChange::ImportQueue { .. } => Self::Vhost,
+            _ => Self::VhostAndUser,
+        }
+    }
+}
+
 impl Metadata {
     /// Returns the id that the next queue will get. All lower ids have been used.
     pub fn next_queue_id(&self) -> QueueId {
         QueueId(self.next_queue_id)
     }
 
-    /// Returns whether this declaration would create a quorum queue or a stream.
+    /// Returns whether this declaration would create a quorum queue or a stream, if its tenants
+    /// have room for one.
     pub fn creates_replicated_queue(&self, wanted: &QueueDeclaration) -> bool {
-        let action = self.check_declare_queue(wanted);
+        let action = self.check_declare_queue(wanted, QueueLimits::Neither);
         matches!(action, Ok(DeclareQueueAction::Create(kind)) if kind.is_replicated())
     }
 
@@ -65,7 +87,7 @@ impl Metadata {
         let Some(current) = self.vhost(&wanted.vhost)?.queue(wanted.queue.as_str()) else {
             return Ok(None);
         };
-        self.check_declare_queue(wanted)?;
+        self.check_declare_queue(wanted, QueueLimits::VhostAndUser)?;
         Ok(Some(current.clone()))
     }
 
@@ -75,6 +97,7 @@ impl Metadata {
     pub(super) fn check_declare_queue(
         &self,
         wanted: &QueueDeclaration,
+        tenants: QueueLimits,
     ) -> Result<DeclareQueueAction> {
         let vhost = self.vhost(&wanted.vhost)?;
         let default = self.default_kind(vhost, wanted);
@@ -89,7 +112,7 @@ impl Metadata {
             })?;
             return Ok(DeclareQueueAction::Exists(current.clone()));
         }
-        self.check_new_queue(vhost, wanted, default)
+        self.check_new_queue(vhost, wanted, default, tenants)
             .map(DeclareQueueAction::Create)
     }
 
@@ -125,10 +148,11 @@ impl Metadata {
         vhost: &Vhost,
         wanted: &QueueDeclaration,
         default: QueueKind,
+        tenants: QueueLimits,
     ) -> Result<QueueKind> {
         let (queue, name) = (&wanted.queue, wanted.queue.as_str());
         check_name_length("queue", name)?;
-        self.check_queue_limits(vhost, wanted)?;
+        self.check_queue_limits(vhost, wanted, tenants)?;
         check_dead_letter_exchange(&wanted.arguments, queue, &wanted.vhost)?;
         let kind = queue_kind(&wanted.arguments, default, queue, &wanted.vhost)?;
         if kind.is_replicated() && wanted.server_named {
@@ -148,8 +172,14 @@ impl Metadata {
         limit.is_some_and(|limit| Self::limited_queues_of(vhost) >= limit)
     }
 
-    fn check_queue_limits(&self, vhost: &Vhost, wanted: &QueueDeclaration) -> Result<()> {
-        if let Some(limit) = limits::limit_value(&vhost.limits, limits::MAX_QUEUES)
+    fn check_queue_limits(
+        &self,
+        vhost: &Vhost,
+        wanted: &QueueDeclaration,
+        tenants: QueueLimits,
+    ) -> Result<()> {
+        if tenants != QueueLimits::Neither
+            && let Some(limit) = limits::limit_value(&vhost.limits, limits::MAX_QUEUES)
             && Self::limited_queues_of(vhost) >= limit
         {
             return Err(Refusal::VhostQueueLimit {
@@ -158,7 +188,8 @@ impl Metadata {
                 limit,
             });
         }
-        if let Some(user) = &wanted.user
+        if tenants == QueueLimits::VhostAndUser
+            && let Some(user) = &wanted.user
             && let Some(limit) = self.user_limit(user, limits::MAX_QUEUES)
             && self.queues_declared_by(user) >= limit
         {
@@ -196,9 +227,10 @@ impl Metadata {
     pub(super) fn declare_queue(
         &mut self,
         wanted: &QueueDeclaration,
+        tenants: QueueLimits,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
-        let kind = match self.check_declare_queue(wanted)? {
+        let kind = match self.check_declare_queue(wanted, tenants)? {
             DeclareQueueAction::Exists(record) => {
                 events.push(MetadataEvent::QueueDeclared {
                     record,

@@ -264,7 +264,7 @@ pub struct Parameter {
     pub pause_cause: Option<PauseCause>,
     /// Whether it is a shovel that keeps the defaults of release 0.2.0 until it is deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_of_release_0_2_0: bool,
+    pub(crate) is_of_release_0_2_0: bool,
 }
 
 /// Why the broker has paused a link.

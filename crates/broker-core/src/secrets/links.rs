@@ -66,6 +66,7 @@ impl LinkEditor {
             value: kept.unwrap_or(value),
             author: self.author.clone(),
             hides_passwords,
+            pauses: false,
         })
     }
 }

@@ -342,6 +342,7 @@ impl MetadataScriptRunner {
                 value: PolicyValue::text(words.next()),
                 author: Default::default(),
                 hides_passwords: false,
+                pauses: false,
             },
             "clear-parameter" => MetadataChange::ClearParameter {
                 vhost: Self::vhost_name(words),

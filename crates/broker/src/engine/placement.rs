@@ -44,6 +44,16 @@ impl Engine {
                 let home = self.balanced_home(wanted, || self.metadata.read());
                 Some(MetadataChange::DeclareQueue(placed(wanted, home)))
             }
+            MetadataChange::ImportQueue {
+                declaration,
+                may_exceed_vhost_limit,
+            } => {
+                let home = self.balanced_home(declaration, || self.metadata.read());
+                Some(MetadataChange::ImportQueue {
+                    declaration: placed(declaration, home),
+                    may_exceed_vhost_limit: *may_exceed_vhost_limit,
+                })
+            }
             MetadataChange::CreateDefaultDeadLetterQueue(wanted) => Some(
                 MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None)),
             ),

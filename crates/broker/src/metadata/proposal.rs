@@ -54,6 +54,7 @@ fn may_repeat(change: &MetadataChange) -> bool {
         C::DeclareExchange { .. }
             | C::CreateEventExchange { .. }
             | C::DeclareQueue(_)
+            | C::ImportQueue { .. }
             | C::CreateDefaultDeadLetterQueue(_)
             | C::Bind { .. }
             | C::ApplyFiles(_)

@@ -170,6 +170,7 @@ impl Generator {
                 value: self.term(),
                 author: Default::default(),
                 hides_passwords: false,
+                pauses: false,
             },
             12 | 13 => MetadataChange::SetGlobalParameter {
                 name: name.into(),

@@ -207,6 +207,7 @@ impl Pipeline {
                     value: map_of(keys),
                     author: ParameterAuthor::Operator,
                     hides_passwords: false,
+                    pauses: false,
                 }
             };
             let (source_exchange, target_exchange) = (source.route(from).0, target.route(to).0);
