@@ -2,9 +2,11 @@
 //!
 //! The types mirror RabbitMQ's, including the names and the order of the fields.
 //! [`Definitions::of_cluster`] and [`Definitions::of_vhost`] export from the metadata.
-//! [`Definitions::plan`] and [`Definitions::plan_in`] return the changes of an import, which the
+//! [`Definitions::plan_import`] and [`Definitions::plan_in`] return the changes of an import, which the
 //! caller applies while it updates an [`ImportProgress`]. Nothing here modifies the metadata, and
 //! the caller chooses the serialization format.
+//!
+//! What RabbitMQ has no field for goes into one whose name begins with `sluicemq_`, which it ignores.
 
 mod authors;
 mod export;
@@ -21,7 +23,7 @@ pub use progress::{ImportProgress, PendingChange};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
 pub use unknown_fields::unknown_fields;
 
-use crate::metadata::{Destination, ParameterAuthor};
+use crate::metadata::{Destination, ParameterAuthor, PauseCause};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
 use crate::policy::PolicyForm;
 use crate::policy_value::PolicyValue;
@@ -64,6 +66,12 @@ pub struct Definitions {
     /// The vhost's limits, in a single-vhost export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limits: Option<PolicyValue>,
+    /// See [`VhostDefinition::tracing`]. Only a single-vhost export has it here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tracing: Option<bool>,
+    /// See [`VhostDefinition::defaults`]. Only a single-vhost export has them here.
+    #[serde(rename = "sluicemq_defaults", skip_serializing_if = "Option::is_none")]
+    pub defaults: Option<PolicyValue>,
     /// The permissions of users in vhosts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub permissions: Option<Vec<PermissionDefinition>>,
@@ -139,6 +147,13 @@ pub struct VhostDefinition {
     pub limits: Option<PolicyValue>,
     /// The description, tags and settings of the vhost.
     pub metadata: VhostMetadata,
+    /// Whether the firehose tracer is on. Without the field, it stays as it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tracing: Option<bool>,
+    /// The queue settings that apply unless a policy or an argument overrides them, as a map. Without
+    /// the field, they stay as they are.
+    #[serde(rename = "sluicemq_defaults", skip_serializing_if = "Option::is_none")]
+    pub defaults: Option<PolicyValue>,
     /// The description, where older files have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<Box<str>>,
@@ -239,6 +254,20 @@ pub struct ParameterDefinition {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub keeps_unroutable: bool,
+    /// Whether the link is paused. Without the field, it stays as it is.
+    #[serde(
+        default,
+        rename = "sluicemq_paused",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub paused: Option<bool>,
+    /// Why the broker has paused the link.
+    #[serde(
+        default,
+        rename = "sluicemq_pause_cause",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub pause_cause: Option<PauseCause>,
 }
 
 impl ParameterDefinition {
@@ -252,6 +281,8 @@ impl ParameterDefinition {
             author: None,
             hides_passwords: false,
             keeps_unroutable: false,
+            paused: None,
+            pause_cause: None,
         }
     }
 
@@ -324,6 +355,27 @@ pub struct QueueDefinition {
         skip_serializing_if = "Vec::is_empty"
     )]
     pub earlier_arguments: Vec<PolicyValue>,
+    /// The user against whose `max-queues` the queue counts.
+    #[serde(
+        default,
+        rename = "sluicemq_declared_by",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub declared_by: Option<UserName>,
+    /// Whether deliveries are paused. Without the field, that stays as it is.
+    #[serde(
+        default,
+        rename = "sluicemq_paused",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub paused: Option<bool>,
+    /// When the pause ends, in milliseconds since the epoch.
+    #[serde(
+        default,
+        rename = "sluicemq_paused_until_ms",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub paused_until_ms: Option<u64>,
 }
 
 /// An exchange.

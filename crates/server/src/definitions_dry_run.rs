@@ -70,7 +70,7 @@ impl DryRun {
     /// Returns the plan, after creating the virtual hosts that the broker may have stored.
     fn plan(&mut self, definitions: &Definitions) -> Result<ImportPlan, String> {
         loop {
-            match definitions.plan(&self.metadata) {
+            match definitions.plan_import(&self.metadata) {
                 Err(Refusal::DefinitionsVhostMissing { vhost })
                     if self.has_unknown_objects && !vhost.as_str().is_empty() =>
                 {

@@ -1,14 +1,31 @@
 //! Exports the metadata as definitions.
 //!
-//! An export omits objects that are created automatically (standard exchanges, implicit bindings)
-//! and objects that belong to one connection (exclusive queues and their bindings).
+//! An export has everything that is configuration. It omits:
+//!
+//! - What a broker creates by itself: standard exchanges, implicit bindings, and a default dead-letter
+//!   queue that nobody has bound or paused. RabbitMQ would import that as an ordinary queue.
+//! - What belongs to one connection: exclusive queues and their bindings.
+//! - What describes the nodes: membership, placement, ids, feature flags and the defaults of their
+//!   configuration.
+//! - What files have the say over: the links that they define, whose secrets must not leave the node,
+//!   with their pauses, and the records of which objects they have created.
+//! - What is computed: the policies and settings that apply to a queue or an exchange.
+//! - Who declared an exchange, or a queue that counts against no limit. That is history.
+//!
+//! Arguments keep their values, but not the AMQP types that JSON lacks, such as the width of a number.
+//!
+//! The records of users, vhosts, links, queues and exchanges are destructured without `..`, so that a new
+//! field does not compile until it is either exported or named here.
 
 use super::{
     BindingDefinition, Definitions, ExchangeDefinition, ExporterInfo, GlobalParameterDefinition,
     ParameterDefinition, PermissionDefinition, PolicyDefinition, QueueDefinition,
     TopicPermissionDefinition, UserDefinition, VhostDefinition, VhostMetadata,
 };
-use crate::metadata::{Binding, Destination, Limits, Metadata, ParameterAuthor, Vhost};
+use crate::metadata::{
+    Binding, Destination, ExchangeRecord, FILE_REVISIONS_PREFIX, Limits, Metadata, Parameter,
+    ParameterAuthor, QueueRecord, UserRecord, Vhost, VhostRecord,
+};
 use crate::names::VhostName;
 use crate::policy::PolicyScope;
 use crate::policy_value::PolicyValue;
@@ -35,6 +52,7 @@ impl Definitions {
             global_parameters: Some(
                 metadata
                     .global_parameters()
+                    .filter(|(name, _)| !name.starts_with(FILE_REVISIONS_PREFIX))
                     .map(|(name, value)| GlobalParameterDefinition {
                         name: name.into(),
                         value: value.clone(),
@@ -48,7 +66,11 @@ impl Definitions {
                     .collect(),
             ),
             policies: Some(vhosts().flat_map(|v| policies(v, &of_all(v))).collect()),
-            queues: Some(vhosts().flat_map(|v| queues(v, &of_all(v))).collect()),
+            queues: Some(
+                vhosts()
+                    .flat_map(|v| queues(metadata, v, &of_all(v)))
+                    .collect(),
+            ),
             bindings: Some(vhosts().flat_map(|v| bindings(v, &of_all(v))).collect()),
             ..Self::with_exporter(exporter)
         }
@@ -72,10 +94,12 @@ impl Definitions {
             description: Some(found.record().description.clone()),
             metadata: Some(definition.metadata),
             limits: definition.limits,
+            tracing: definition.tracing,
+            defaults: definition.defaults,
             exchanges: Some(exchanges(found, &None)),
             parameters: Some(parameters(metadata, found, &None)),
             policies: Some(policies(found, &None)),
-            queues: Some(queues(found, &None)),
+            queues: Some(queues(metadata, found, &None)),
             bindings: Some(bindings(found, &None)),
             ..Self::with_exporter(exporter)
         })
@@ -95,13 +119,20 @@ impl Definitions {
 fn users(metadata: &Metadata) -> Vec<UserDefinition> {
     metadata
         .users()
-        .map(|(name, record)| UserDefinition {
-            name: name.as_str().into(),
-            password_hash: record.password_hash.clone(),
-            hashing_algorithm: Some(record.hashing_algorithm.clone()),
-            password: None,
-            tags: Some(tags(&record.tags)),
-            limits: Some(limits(metadata.user_limits(name).unwrap_or(&Limits::new()))),
+        .map(|(name, record)| {
+            let UserRecord {
+                password_hash,
+                hashing_algorithm,
+                tags: user_tags,
+            } = record;
+            UserDefinition {
+                name: name.as_str().into(),
+                password_hash: password_hash.clone(),
+                hashing_algorithm: Some(hashing_algorithm.clone()),
+                password: None,
+                tags: Some(tags(user_tags)),
+                limits: Some(limits(metadata.user_limits(name).unwrap_or(&Limits::new()))),
+            }
         })
         .collect()
 }
@@ -135,16 +166,25 @@ fn topic_permissions(metadata: &Metadata) -> Vec<TopicPermissionDefinition> {
 }
 
 fn vhost_definition(vhost: &Vhost) -> VhostDefinition {
-    let record = vhost.record();
+    let VhostRecord {
+        description,
+        tags: vhost_tags,
+        default_queue_type,
+        protected_from_deletion,
+        tracing,
+    } = vhost.record();
+    let defaults = Some(vhost.defaults()).filter(|defaults| !defaults.is_empty());
     VhostDefinition {
         name: vhost.name().as_str().into(),
         limits: Some(limits(vhost.limits())),
         metadata: VhostMetadata {
-            description: Some(record.description.clone()),
-            tags: Some(tags(&record.tags)),
-            default_queue_type: record.default_queue_type.map(|kind| kind.name().into()),
-            protected_from_deletion: record.protected_from_deletion.then_some(true),
+            description: Some(description.clone()),
+            tags: Some(tags(vhost_tags)),
+            default_queue_type: default_queue_type.map(|kind| kind.name().into()),
+            protected_from_deletion: protected_from_deletion.then_some(true),
         },
+        tracing: tracing.then_some(true),
+        defaults: defaults.map(|defaults| PolicyValue::Map(Vec::from_iter(defaults.clone()))),
         ..VhostDefinition::default()
     }
 }
@@ -172,21 +212,35 @@ fn parameters(
     let parameter = |component: &str, name: &str, value| {
         ParameterDefinition::new(shown.clone(), component, name, value)
     };
-    let own = vhost
-        .parameters()
-        .filter(|p| !p.author.is_file())
-        .map(|p| ParameterDefinition {
-            author: (p.author != ParameterAuthor::Operator).then(|| p.author.clone()),
-            hides_passwords: p.hides_passwords,
-            keeps_unroutable: metadata.keeps_unroutable(p),
-            ..parameter(&p.component, &p.name, p.value.clone())
-        });
+    let links = vhost.parameters().filter(|link| !link.author.is_file());
+    let links = links.map(|link| {
+        let Parameter {
+            component,
+            name,
+            value,
+            author,
+            hides_passwords,
+            paused,
+            pause_cause,
+            vhost: _,
+            // `keeps_unroutable` is all that follows from it.
+            is_of_release_0_2_0: _,
+        } = link;
+        ParameterDefinition {
+            author: (*author != ParameterAuthor::Operator).then(|| author.clone()),
+            hides_passwords: *hides_passwords,
+            keeps_unroutable: metadata.keeps_unroutable(link),
+            paused: paused.then_some(true),
+            pause_cause: *pause_cause,
+            ..parameter(component, name, value.clone())
+        }
+    });
     let bounds = (!vhost.limits().is_empty())
         .then(|| parameter("vhost-limits", "limits", limits(vhost.limits())));
     let operator_policies = vhost.policies(PolicyScope::Operator).iter();
     let operator_policies = operator_policies
         .map(|policy| ParameterDefinition::of_operator_policy(shown.clone(), policy.form()));
-    own.chain(bounds).chain(operator_policies).collect()
+    links.chain(bounds).chain(operator_policies).collect()
 }
 
 fn policies(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<PolicyDefinition> {
@@ -200,27 +254,66 @@ fn policies(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<PolicyDefinition> {
         .collect()
 }
 
-fn queues(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<QueueDefinition> {
+fn queues(metadata: &Metadata, vhost: &Vhost, shown: &Option<VhostName>) -> Vec<QueueDefinition> {
     let mut queues: Vec<_> = vhost
         .queues()
-        .filter(|record| record.exclusive_owner.is_none())
-        .map(|record| QueueDefinition {
-            name: record.name.clone(),
-            vhost: shown.clone(),
-            durable: record.durable,
-            kind: Some(record.kind.name().into()),
-            auto_delete: record.auto_delete,
-            arguments: PolicyValue::from(&*record.arguments),
-            earlier_arguments: Vec::from_iter(
-                record
-                    .earlier_arguments
-                    .iter()
-                    .map(|own| PolicyValue::from(&**own)),
-            ),
-        })
+        .filter_map(|record| queue(metadata, vhost, record, shown))
         .collect();
     queues.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     queues
+}
+
+/// Returns `None` for a queue that is not exported.
+fn queue(
+    metadata: &Metadata,
+    vhost: &Vhost,
+    record: &QueueRecord,
+    shown: &Option<VhostName>,
+) -> Option<QueueDefinition> {
+    let QueueRecord {
+        name,
+        kind,
+        durable,
+        exclusive_owner,
+        declared_by,
+        auto_delete,
+        arguments,
+        earlier_arguments,
+        paused,
+        paused_until_ms,
+        is_default_dead_letter_queue,
+        vhost: _,
+        id: _,
+        group: _,
+        home: _,
+        policy: _,
+        operator_policy: _,
+        additive_policies: _,
+        settings: _,
+    } = record;
+    let is_unbound = || {
+        let destination = Destination::Queue(name.clone());
+        vhost.bindings_to(&destination).is_empty()
+    };
+    let is_automatic = *is_default_dead_letter_queue && !paused && is_unbound();
+    if exclusive_owner.is_some() || is_automatic {
+        return None;
+    }
+    let earlier_arguments = earlier_arguments.iter();
+    Some(QueueDefinition {
+        name: name.clone(),
+        vhost: shown.clone(),
+        durable: *durable,
+        kind: Some(kind.name().into()),
+        auto_delete: *auto_delete,
+        arguments: PolicyValue::from(&**arguments),
+        earlier_arguments: Vec::from_iter(earlier_arguments.map(|set| PolicyValue::from(&**set))),
+        declared_by: declared_by
+            .clone()
+            .filter(|user| metadata.has_queue_limit(user)),
+        paused: paused.then_some(true),
+        paused_until_ms: *paused_until_ms,
+    })
 }
 
 fn exchanges(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ExchangeDefinition> {
@@ -229,18 +322,36 @@ fn exchanges(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<ExchangeDefinition
         .exchanges()
         .map(|exchange| exchange.record())
         .filter(|record| !is_standard(record.name.as_str()))
-        .map(|record| ExchangeDefinition {
-            name: record.name.clone(),
-            vhost: shown.clone(),
-            kind: record.kind.name().into(),
-            durable: record.durable,
-            auto_delete: record.auto_delete,
-            internal: record.internal,
-            arguments: PolicyValue::from(&record.arguments),
-        })
+        .map(|record| exchange(record, shown))
         .collect();
     exchanges.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     exchanges
+}
+
+fn exchange(record: &ExchangeRecord, shown: &Option<VhostName>) -> ExchangeDefinition {
+    let ExchangeRecord {
+        name,
+        kind,
+        durable,
+        auto_delete,
+        internal,
+        arguments,
+        vhost: _,
+        delay_store: _,
+        declared_by: _,
+        policy: _,
+        additive_policies: _,
+        alternate: _,
+    } = record;
+    ExchangeDefinition {
+        name: name.clone(),
+        vhost: shown.clone(),
+        kind: kind.name().into(),
+        durable: *durable,
+        auto_delete: *auto_delete,
+        internal: *internal,
+        arguments: PolicyValue::from(arguments),
+    }
 }
 
 fn bindings(vhost: &Vhost, shown: &Option<VhostName>) -> Vec<BindingDefinition> {

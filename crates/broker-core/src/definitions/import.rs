@@ -3,6 +3,14 @@
 //! An import adds and updates, but never deletes. Existing queues and exchanges are left as they
 //! are. The changes must be applied in order. The plan's report names every element that yields no
 //! change.
+//!
+//! An administrator's import restores a whole broker. Policy files share the planning of their
+//! objects with it, but get nothing that a policymaker must not have: they set no pause, no tracing
+//! and no user of a queue, and keep to every limit.
+
+mod pauses;
+mod queue_limits;
+mod vhosts;
 
 use std::collections::BTreeSet;
 
@@ -13,16 +21,13 @@ use super::report::{ImportReport, ImportedObject};
 use super::unsupported::{
     convert_foreign_policy_keys, drop_retired_arguments, drop_retired_policy_keys,
 };
-use super::{
-    BindingDefinition, Definitions, ParameterDefinition, UserDefinition, VhostDefinition,
-    VhostMetadata,
-};
+use super::{BindingDefinition, Definitions, ParameterDefinition, UserDefinition};
 use crate::arguments::QUEUE_TYPE;
 use crate::foreign_settings::{self, DEDUPLICATION};
 use crate::ids::NodeId;
 use crate::metadata::{
     EVENT_EXCHANGE, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration, Vhost,
-    VhostRecord, has_changed_default, is_standard_exchange,
+    has_changed_default, is_standard_exchange,
 };
 use crate::names::{UserName, VhostName};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
@@ -50,6 +55,9 @@ fn is_predeclared(name: &str) -> bool {
 const VHOST_LIMITS: &str = "vhost-limits";
 const OPERATOR_POLICY: &str = "operator_policy";
 
+/// The `product_name` of this broker's exports, unless it is configured to pass for another product.
+const PRODUCT_NAME: &str = "SluiceMQ";
+
 const RESERVED_NAME: &str = "its name is empty or begins with the reserved prefix amq.";
 
 /// The changes that import definitions.
@@ -76,7 +84,9 @@ impl Definitions {
         }
     }
 
-    /// Returns whether release 0.2.0 may have made this export. It named itself 0.1.0.
+    /// Returns whether release 0.2.0 may have made this export. It named itself 0.1.0. Such a file is
+    /// somebody's backup: read as a current one, its shovels would drop unroutable messages, and the
+    /// links of its policymakers would gain all permissions without a warning.
     pub(super) fn may_be_of_release_0_2_0(&self) -> bool {
         matches!(self.product_version.as_deref(), Some("0.1.0" | "0.2.0"))
     }
@@ -96,8 +106,8 @@ impl Definitions {
         }
     }
 
-    /// Returns the changes that import these cluster-wide definitions. The caller chooses where the
-    /// queues are placed.
+    /// Returns the changes that create the objects of these cluster-wide definitions, as a policy file
+    /// does. The caller chooses where the queues are placed.
     ///
     /// # Errors
     /// `DefinitionsNameless`, `DefinitionsVhostMissing` for an element whose vhost neither exists
@@ -112,24 +122,39 @@ impl Definitions {
     /// # Errors
     /// Those of [`Definitions::changes`].
     pub fn plan(&self, metadata: &Metadata) -> Result<ImportPlan> {
+        self.plan_cluster(ImportPlanner::new(metadata, None, Source::PolicyFiles))
+    }
+
+    /// Returns the plan of an administrator's import. Beyond [`Definitions::plan`], it restores pauses,
+    /// tracing, the defaults of vhosts, and queues that exceed the `max-queues` that it sets.
+    ///
+    /// # Errors
+    /// Those of [`Definitions::changes`], and `UpgradeUnfinished` for a pause.
+    pub fn plan_import(&self, metadata: &Metadata) -> Result<ImportPlan> {
+        self.plan_cluster(ImportPlanner::new(metadata, None, self.source()))
+    }
+
+    fn source(&self) -> Source {
+        match self.product_name.as_deref() {
+            Some(PRODUCT_NAME) => Source::Export,
+            _ => Source::Other,
+        }
+    }
+
+    fn plan_cluster(&self, mut import: ImportPlanner<'_>) -> Result<ImportPlan> {
         self.check_elements()?;
-        let mut import = ImportPlanner::new(metadata, None);
         import.users(
             self.users.as_deref().unwrap_or_default(),
             self.hashing_algorithm(),
         );
-        import.vhosts(self.vhosts.as_deref().unwrap_or_default());
+        import.vhosts(self.vhosts.as_deref().unwrap_or_default())?;
         import.permissions(self)?;
         import.vhost_contents(self)?;
         Ok(import.into_plan())
     }
 
-    /// Refuses elements without a name and unknown default queue types. Otherwise the former would
-    /// be created with an empty name, and the latter would silently become another type.
+    /// Refuses elements without a name, which would otherwise be created with an empty one.
     fn check_elements(&self) -> Result<()> {
-        for vhost in self.vhosts.iter().flatten() {
-            parse_default_queue_type(vhost.queue_type())?;
-        }
         let users = self.users.iter().flatten().map(|user| &user.name);
         let vhosts = self.vhosts.iter().flatten().map(|vhost| &vhost.name);
         let policies = self
@@ -147,8 +172,8 @@ impl Definitions {
         }
     }
 
-    /// Returns the changes that import these definitions into one vhost. Any vhosts, users and
-    /// permissions in them are ignored.
+    /// Returns the changes with which an administrator imports these definitions into one vhost. Any
+    /// vhosts, users and permissions in them are ignored.
     ///
     /// # Errors
     /// `DefinitionsVhostMissing`, and those of `table_of` for arguments.
@@ -165,16 +190,30 @@ impl Definitions {
     /// # Errors
     /// Those of [`Definitions::changes_in`].
     pub fn plan_in(&self, metadata: &Metadata, vhost: &VhostName) -> Result<ImportPlan> {
-        let mut import = ImportPlanner::new(metadata, Some(vhost.clone()));
+        let mut import = ImportPlanner::new(metadata, Some(vhost.clone()), self.source());
         import.resolve_vhost(None)?;
         import.skip_cluster_objects(self);
+        import.target_vhost_record(vhost, self)?;
         import.vhost_contents(self)?;
         Ok(import.into_plan())
     }
 }
 
+/// Where definitions come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    /// Policy files, which a policymaker may have sent.
+    PolicyFiles,
+    /// An administrator's import of an export of this product.
+    Export,
+    /// An administrator's import of any other file. RabbitMQ cannot write `additive` and `until_ms`, and
+    /// its import leaves deletion protection alone, so these keep their stored values if they are absent.
+    Other,
+}
+
 struct ImportPlanner<'a> {
     metadata: &'a Metadata,
+    source: Source,
     /// The vhost that receives every element, in a single-vhost import.
     target_vhost: Option<VhostName>,
     /// The vhosts that the definitions create or update.
@@ -186,9 +225,10 @@ struct ImportPlanner<'a> {
 }
 
 impl<'a> ImportPlanner<'a> {
-    fn new(metadata: &'a Metadata, into: Option<VhostName>) -> Self {
+    fn new(metadata: &'a Metadata, into: Option<VhostName>, source: Source) -> Self {
         Self {
             metadata,
+            source,
             target_vhost: into,
             defined_vhosts: BTreeSet::new(),
             set_policies: BTreeSet::new(),
@@ -197,7 +237,12 @@ impl<'a> ImportPlanner<'a> {
         }
     }
 
-    fn into_plan(self) -> ImportPlan {
+    fn is_of_administrator(&self) -> bool {
+        self.source != Source::PolicyFiles
+    }
+
+    fn into_plan(mut self) -> ImportPlan {
+        self.admit_excess_queues();
         ImportPlan {
             changes: self.changes,
             report: self.report,
@@ -293,26 +338,6 @@ impl<'a> ImportPlanner<'a> {
         }
     }
 
-    fn vhosts(&mut self, vhosts: &[VhostDefinition]) {
-        for definition in vhosts {
-            let vhost = VhostName::new(&definition.name);
-            let mut record = vhost_record(definition);
-            record.tracing = self
-                .existing_vhost(&vhost)
-                .is_some_and(|found| found.record().tracing);
-            self.changes.push(MetadataChange::PutVhost {
-                vhost: vhost.clone(),
-                record,
-            });
-            if let Some(limits) = &definition.limits {
-                let (vhost, limits) = (vhost.clone(), limits.clone());
-                self.changes
-                    .push(MetadataChange::SetVhostLimits { vhost, limits });
-            }
-            self.defined_vhosts.insert(vhost);
-        }
-    }
-
     fn permissions(&mut self, definitions: &Definitions) -> Result<()> {
         for permission in definitions.permissions.iter().flatten() {
             let vhost = self.resolve_vhost(Some(&permission.vhost))?;
@@ -343,7 +368,8 @@ impl<'a> ImportPlanner<'a> {
         Ok(())
     }
 
-    /// Limits and policies precede the queues that they apply to. Other parameters come last,
+    /// Limits and policies precede the queues that they apply to. Defaults follow the policies, or
+    /// existing queues would enforce them until the policies arrive. Other parameters come last,
     /// because a shovel starts at once and would declare its queues with other settings.
     fn vhost_contents(&mut self, definitions: &Definitions) -> Result<()> {
         self.exchanges(definitions)?;
@@ -358,7 +384,9 @@ impl<'a> ImportPlanner<'a> {
         for parameter in early {
             self.parameter(parameter, &authors)?;
         }
+        self.vhost_defaults(definitions);
         self.queues(definitions)?;
+        self.queue_pauses(definitions)?;
         for binding in definitions.bindings.iter().flatten() {
             self.binding(binding)?;
         }
@@ -435,6 +463,8 @@ impl<'a> ImportPlanner<'a> {
         if hides_passwords {
             metadata.check_can_hide_passwords()?;
         }
+        let pause = self.link_pause(&vhost, &link)?;
+        self.changes.extend(pause.before);
         self.changes.push(MetadataChange::SetParameter {
             component: link.component,
             vhost,
@@ -442,7 +472,9 @@ impl<'a> ImportPlanner<'a> {
             value: link.value,
             author,
             hides_passwords,
+            pauses: pause.is_set_paused,
         });
+        self.changes.extend(pause.after);
         Ok(())
     }
 
@@ -462,6 +494,13 @@ impl<'a> ImportPlanner<'a> {
         let current = self
             .existing_vhost(&vhost)
             .and_then(|found| found.policies(scope).find(&policy.name));
+        if self.source == Source::Other
+            && policy.additive.is_none()
+            && let Some(stored) = current.map(Policy::form)
+        {
+            policy.additive = stored.additive;
+            policy.until_ms = policy.until_ms.take().or(stored.until_ms);
+        }
         let is_unchanged = current.is_some_and(|current| {
             let wanted = Policy::parse(&policy, scope, current.origin, &vhost);
             wanted.is_ok_and(|wanted| wanted == *current)
@@ -566,6 +605,10 @@ impl<'a> ImportPlanner<'a> {
             let kind = queue.kind.as_deref().filter(|_| !names_type);
             let mut arguments = queue.arguments.clone();
             let retired = drop_retired_arguments(&mut arguments).join(", ");
+            let user = queue
+                .declared_by
+                .clone()
+                .filter(|_| self.is_of_administrator());
             let declaration = queue_arguments(name, &arguments, kind).map(|arguments| {
                 MetadataChange::DeclareQueue(QueueDeclaration {
                     vhost: vhost.clone(),
@@ -576,7 +619,7 @@ impl<'a> ImportPlanner<'a> {
                     auto_delete: queue.auto_delete,
                     arguments,
                     connection: None,
-                    user: None,
+                    user,
                     node: NodeId::default(),
                     groups: 1,
                     group: None,
@@ -666,31 +709,6 @@ pub fn parse_tags(tags: &PolicyValue) -> Vec<Box<str>> {
         .filter(|word| !word.is_empty())
         .map(Into::into)
         .collect()
-}
-
-fn vhost_record(definition: &VhostDefinition) -> VhostRecord {
-    let VhostMetadata {
-        description,
-        tags,
-        protected_from_deletion,
-        ..
-    } = &definition.metadata;
-    VhostRecord {
-        description: description
-            .as_ref()
-            .or(definition.description.as_ref())
-            .cloned()
-            .unwrap_or_default(),
-        tags: tags
-            .as_ref()
-            .or(definition.tags.as_ref())
-            .map(parse_tags)
-            .unwrap_or_default(),
-        // `check_elements` has refused an unknown type.
-        default_queue_type: parse_default_queue_type(definition.queue_type()).unwrap_or_default(),
-        protected_from_deletion: protected_from_deletion.unwrap_or_default(),
-        tracing: false,
-    }
 }
 
 /// Parses a default queue type. An empty string and `undefined` mean that none is set.

@@ -10,10 +10,10 @@ use super::report::{ImportError, ImportReport, ImportedObject};
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use crate::metadata::{
     Destination, Limits, Metadata, MetadataChange, MetadataEvent, MetadataOutcome, ParameterAuthor,
-    PermissionRecord, TopicPermissionRecord, UserRecord, VhostRecord,
+    PauseCause, PermissionRecord, TopicPermissionRecord, UserRecord, VhostRecord,
 };
 use crate::names::{QueueName, VhostName};
-use crate::policy::Policy;
+use crate::policy::{Definition, Policy};
 use crate::policy_value::PolicyValue;
 use crate::refusal::Refusal;
 use crate::value_checks;
@@ -69,6 +69,25 @@ impl ImportProgress {
             None => !events.is_empty(),
         };
         Ok(has_effect.then_some(events))
+    }
+
+    /// Returns whether a change sets a policy or a pause whose end is not after `now_ms`, and reports it
+    /// as skipped if so. The policy would drop messages in the moment before it is deleted, and the pause
+    /// would end one that the queue has now.
+    pub fn skip_if_ended(&mut self, change: &MetadataChange, now_ms: u64) -> bool {
+        let until_ms = match change {
+            MetadataChange::SetPolicy { policy, .. } => {
+                let until_ms = policy.until_ms.as_ref().and_then(PolicyValue::as_integer);
+                until_ms.and_then(|at| u64::try_from(at).ok())
+            }
+            MetadataChange::SetNamedQueuePaused { until_ms, .. } => *until_ms,
+            _ => None,
+        };
+        let has_ended = until_ms.is_some_and(|at| at <= now_ms);
+        if has_ended && let Some(object) = ImportedObject::of(change) {
+            self.report.skip(object, "its end time has passed");
+        }
+        has_ended
     }
 
     /// Returns `None` if the change must not be applied, because it binds a skipped queue.
@@ -147,8 +166,12 @@ impl ImportProgress {
             }
             _ => None,
         };
-        match (change, ImportedObject::of(change), reason) {
-            (MetadataChange::DeclareQueue(wanted), Some(object), Some(reason)) => {
+        match (
+            change.queue_declaration(),
+            ImportedObject::of(change),
+            reason,
+        ) {
+            (Some(wanted), Some(object), Some(reason)) => {
                 let queue = (wanted.vhost.clone(), wanted.queue.clone());
                 self.skipped_queues.insert(queue.clone());
                 self.report.unsupported_queues.push(queue);
@@ -176,6 +199,10 @@ enum ReplaceableValue {
     TopicPermission(Box<TopicPermissionRecord>),
     Policy(Box<Policy>),
     Parameter(PolicyValue, ParameterAuthor, bool),
+    Defaults(Definition),
+    LinkPause(Option<PauseCause>),
+    /// Has the end time.
+    QueuePause(Option<u64>),
     GlobalParameter(PolicyValue),
 }
 
@@ -220,6 +247,27 @@ impl ReplaceableValue {
                     stored.author.clone(),
                     stored.hides_passwords,
                 )
+            }
+            C::SetVhostDefaults { vhost, .. } => {
+                let defaults = metadata.vhost(vhost).ok()?.defaults();
+                (!defaults.is_empty()).then(|| Self::Defaults(defaults.clone()))?
+            }
+            C::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                ..
+            } => {
+                let stored = metadata.parameter(component, vhost, name)?;
+                stored
+                    .paused
+                    .then_some(Self::LinkPause(stored.pause_cause))?
+            }
+            C::SetNamedQueuePaused { vhost, queue, .. } => {
+                let stored = metadata.vhost(vhost).ok()?.queue(queue.as_str())?;
+                stored
+                    .paused
+                    .then_some(Self::QueuePause(stored.paused_until_ms))?
             }
             C::SetGlobalParameter { name, .. } => {
                 let mut all = metadata.global_parameters();

@@ -114,7 +114,21 @@ impl ImportedObject {
             C::DeclareExchange {
                 vhost, exchange, ..
             } => Self::new("exchange", Some(vhost), exchange),
-            C::DeclareQueue(wanted) => Self::new("queue", Some(&wanted.vhost), &wanted.queue),
+            C::DeclareQueue(wanted)
+            | C::ImportQueue {
+                declaration: wanted,
+                ..
+            } => Self::new("queue", Some(&wanted.vhost), &wanted.queue),
+            C::SetNamedQueuePaused { vhost, queue, .. } => {
+                Self::new("queue_pause", Some(vhost), queue)
+            }
+            C::SetParameterPaused {
+                component,
+                vhost,
+                name,
+                ..
+            } => Self::new("link_pause", Some(vhost), format!("{component}/{name}")),
+            C::SetVhostDefaults { vhost, .. } => Self::new("vhost_defaults", None, vhost),
             C::Bind {
                 vhost,
                 source,

@@ -2,6 +2,7 @@
 
 mod authors;
 mod earlier_shovels;
+mod round_trip;
 
 use serde_json::{Value as Json, json};
 
@@ -367,7 +368,7 @@ fn tags_come_as_a_list_or_with_commas() {
 /// Imports as the broker does, and returns the report.
 fn report_of(metadata: &mut Metadata, json: Json) -> ImportReport {
     let definitions: Definitions = serde_json::from_value(json).unwrap();
-    let plan = definitions.plan(metadata).unwrap();
+    let plan = definitions.plan_import(metadata).unwrap();
     let mut progress = ImportProgress::new(plan.report);
     for change in &plan.changes {
         progress.simulate(change, metadata).unwrap();

@@ -11,7 +11,7 @@ use crate::spelling::nearest_word;
 const NOTES_MAX: usize = 20;
 
 /// The fields of the top level that are not lists of objects.
-const HEADER: [&str; 11] = [
+const HEADER: [&str; 13] = [
     "rabbit_version",
     "rabbitmq_version",
     "product_name",
@@ -23,6 +23,8 @@ const HEADER: [&str; 11] = [
     "description",
     "metadata",
     "limits",
+    "tracing",
+    "sluicemq_defaults",
 ];
 
 /// The fields of each list's entries, including those that only some releases of RabbitMQ export.
@@ -48,6 +50,7 @@ const LISTS: [(&str, &[&str]); 10] = [
             "tags",
             "default_queue_type",
             "tracing",
+            "sluicemq_defaults",
         ],
     ),
     (
@@ -69,6 +72,8 @@ const LISTS: [(&str, &[&str]); 10] = [
             "sluicemq_author",
             "sluicemq_hides_passwords",
             "sluicemq_keeps_unroutable",
+            "sluicemq_paused",
+            "sluicemq_pause_cause",
         ],
     ),
     (
@@ -94,6 +99,9 @@ const LISTS: [(&str, &[&str]); 10] = [
             "auto_delete",
             "arguments",
             "sluicemq_earlier_arguments",
+            "sluicemq_declared_by",
+            "sluicemq_paused",
+            "sluicemq_paused_until_ms",
         ],
     ),
     (

@@ -6,10 +6,12 @@ use broker_core::UserName;
 use broker_core::definitions::{ImportError, ImportPlan, ImportProgress, ImportReport};
 use broker_core::metadata::MetadataChange;
 
+use crate::base::clock;
 use crate::broker::Broker;
 
 impl Broker {
-    /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings.
+    /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings, and
+    /// so are policies and pauses whose end time has passed.
     ///
     /// New exchanges and queues record `author`, the user who requested the import.
     ///
@@ -37,6 +39,9 @@ impl Broker {
                 && *kind != discriminant(&change)
             {
                 break;
+            }
+            if progress.skip_if_ended(&change, clock::wall().0) {
+                continue;
             }
             self.set_declaring_user(&mut change, author);
             let pending = progress.begin(&change, &self.metadata());
@@ -66,10 +71,13 @@ impl Broker {
         self.imports.closed().await;
     }
 
-    /// Makes `author` the user of a queue declaration, unless the author has a queue limit. The
-    /// queue would count against that limit, which must not keep a backup from being restored.
+    /// Makes `author` the user of a queue declaration that names none, unless the author has a queue
+    /// limit. The queue would count against that limit, although the author has only restored it.
     fn set_declaring_user(&self, change: &mut MetadataChange, author: Option<&UserName>) {
-        if let MetadataChange::DeclareQueue(declaration) = change {
+        if let MetadataChange::DeclareQueue(declaration)
+        | MetadataChange::ImportQueue { declaration, .. } = change
+            && declaration.user.is_none()
+        {
             let metadata = self.metadata();
             declaration.user = author
                 .filter(|user| !metadata.has_queue_limit(user))

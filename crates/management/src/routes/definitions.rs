@@ -14,7 +14,7 @@ use broker_core::definitions::{
     Definitions, ExporterInfo, ImportError, ImportNote, ImportPlan, ImportReport, ImportedObject,
     ParameterDefinition, unknown_fields,
 };
-use broker_core::metadata::{Destination, FileDefaults, Metadata, MetadataChange, ParameterAuthor};
+use broker_core::metadata::{FileDefaults, Metadata, MetadataChange, ParameterAuthor};
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Refusal, UserName, VhostName, secrets};
 use management_api::{ImportItem, encoded};
@@ -43,8 +43,8 @@ const EXPORT_QUERY: &[QueryParameter] = &[
     QueryParameter {
         name: "vhost_defaults",
         json_type: "boolean",
-        description: "Also list the `defaults` that policy files have given to virtual hosts. An import \
-                  does not apply them.",
+        description: "Also list the defaults of all virtual hosts in one section, as `sluicectl policy export` \
+                  reads them. An import reads only each virtual host's `sluicemq_defaults`.",
     },
 ];
 
@@ -89,39 +89,12 @@ async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) ->
     run_blocking(move || {
         let exporter = exporter(&api);
         let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
-        omit_default_dead_letter_queues(&api, &mut definitions);
         if query.is_on("file_links") {
             add_file_links(&api.broker().metadata(), &mut definitions);
-        }
-        if let Some(parameters) = &mut definitions.global_parameters {
-            parameters.retain(|own| !own.name.starts_with(broker::FILE_REVISIONS_PREFIX));
         }
         export_response(&api, &definitions, &query, &headers)
     })
     .await
-}
-
-/// The broker creates these queues itself, and another broker would import them as ordinary ones.
-/// One that has a binding stays, because the binding could not be imported without it.
-fn omit_default_dead_letter_queues(api: &Api, definitions: &mut Definitions) {
-    let Some(queues) = &mut definitions.queues else {
-        return;
-    };
-    let only_vhost = definitions.original_vhost_name.as_ref();
-    let metadata = api.broker().metadata();
-    queues.retain(|queue| {
-        let vhost = queue.vhost.as_ref().or(only_vhost);
-        let Some(vhost) = vhost.and_then(|name| metadata.vhost(name).ok()) else {
-            return true;
-        };
-        let record = vhost.queue(queue.name.as_str());
-        record.is_none_or(|record| {
-            !record.is_default_dead_letter_queue
-                || !vhost
-                    .bindings_to(&Destination::Queue(record.name.clone()))
-                    .is_empty()
-        })
-    });
 }
 
 /// Adds the links that files define. The secrets in those files are never sent over HTTP.
@@ -148,7 +121,7 @@ fn add_file_links(metadata: &Metadata, definitions: &mut Definitions) {
     }
 }
 
-/// Definitions, and what only a policy file can hold.
+/// Definitions, and the section of the option `vhost_defaults`.
 #[derive(Serialize)]
 struct Export<'a> {
     #[serde(flatten)]
@@ -226,7 +199,6 @@ async fn export_vhost(
         if query.is_on("file_links") {
             add_file_links(&api.broker().metadata(), &mut definitions);
         }
-        omit_default_dead_letter_queues(&api, &mut definitions);
         export_response(&api, &definitions, &query, &headers)
     })
     .await
@@ -257,7 +229,7 @@ fn cluster_plan(
     metadata: &Metadata,
     author: Option<&UserName>,
 ) -> Result<ImportPlan> {
-    let mut plan = definitions.plan(metadata)?;
+    let mut plan = definitions.plan_import(metadata)?;
     if let Some(user) = author {
         plan.changes = with_access_for(user, plan.changes, |vhost| metadata.vhost(vhost).is_ok());
     }

@@ -35,6 +35,13 @@ const POLICY_KEYS: &[&str] = &[
     "stream-max-segment-size-bytes",
 ];
 
+/// The fields that RabbitMQ would ignore, each with what it holds.
+const IGNORED_FIELDS: [(&str, &str); 3] = [
+    ("sluicemq_defaults", "the defaults"),
+    ("sluicemq_earlier_arguments", "the earlier arguments"),
+    ("sluicemq_paused", "the pause"),
+];
+
 /// Removes what RabbitMQ would refuse, and returns a description of each omission.
 pub(super) fn remove_extensions(definitions: &mut Value) -> Vec<String> {
     let mut omissions = Vec::new();
@@ -42,6 +49,7 @@ pub(super) fn remove_extensions(definitions: &mut Value) -> Vec<String> {
     for key in remove_keys(definitions.get_mut("limits"), "vhost") {
         omissions.push(format!("{key} of the vhost"));
     }
+    remove_ignored_fields(definitions, "the vhost", &mut omissions);
     for (list, noun) in [
         ("vhosts", "vhost"),
         ("users", "user"),
@@ -70,11 +78,6 @@ fn reduce(item: &mut Value, noun: &str, omissions: &mut Vec<String>) -> bool {
         ));
         return false;
     }
-    if let Some(fields) = item.as_object_mut()
-        && fields.remove("sluicemq_earlier_arguments").is_some()
-    {
-        omissions.push(format!("the earlier arguments of {title}"));
-    }
     let (pointer, may_be_empty) = match kind.as_str() {
         "vhost" | "user" => ("/limits", true),
         "queue" => ("/arguments", true),
@@ -87,6 +90,7 @@ fn reduce(item: &mut Value, noun: &str, omissions: &mut Vec<String>) -> bool {
             return false;
         }
     };
+    remove_ignored_fields(item, &title, omissions);
     for key in remove_keys(item.pointer_mut(pointer), &kind) {
         omissions.push(format!("{key} of {title}"));
     }
@@ -96,6 +100,19 @@ fn reduce(item: &mut Value, noun: &str, omissions: &mut Vec<String>) -> bool {
         omissions.push(format!("{title}, which has no other keys"));
     }
     stays
+}
+
+/// Removes SluiceMQ's fields from an object, and names those that stand for a setting of their own.
+fn remove_ignored_fields(item: &mut Value, title: &str, omissions: &mut Vec<String>) {
+    let Some(fields) = item.as_object_mut() else {
+        return;
+    };
+    for (field, what) in IGNORED_FIELDS {
+        if fields.contains_key(field) {
+            omissions.push(format!("{what} of {title}"));
+        }
+    }
+    fields.retain(|field, _| !field.starts_with("sluicemq_"));
 }
 
 /// Removes the keys that RabbitMQ refuses in this kind of object, and returns them.
@@ -147,7 +164,8 @@ mod tests {
             "parameters": [
                 {"component": "shovel", "name": "s", "value": {}},
                 {"component": "vhost-limits", "name": "limits", "value": {"max-queues": 1}}],
-            "queues": [{"name": "q", "arguments": {"x-overflow": "flow-control", "x-own": 1}}],
+            "queues": [{"name": "q", "arguments": {"x-overflow": "flow-control", "x-own": 1},
+                "sluicemq_paused": true, "sluicemq_paused_until_ms": 1}],
         });
         let omissions = [
             r#"max-queues of user "u""#,
@@ -155,6 +173,7 @@ mod tests {
             r#"capacity of policy "b""#,
             r#"policy "b", which has no other keys"#,
             r#"shovel "s""#,
+            r#"the pause of queue "q""#,
             r#"x-overflow "flow-control" (now reject-publish) of queue "q""#,
         ];
         assert_eq!(remove_extensions(&mut definitions), omissions);
