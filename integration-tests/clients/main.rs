@@ -5,6 +5,7 @@ mod alarms;
 mod amqprs_flow;
 mod audit;
 mod consumer_pools;
+mod exports;
 mod federation;
 mod flow_scenarios;
 mod http_backend;
