@@ -163,6 +163,9 @@ impl DesiredState {
                 FileObject::Queue(vhost, name) => {
                     all.queues.get_or_insert_default().push(QueueDefinition {
                         earlier_arguments: Vec::new(),
+                        declared_by: None,
+                        paused: None,
+                        paused_until_ms: None,
                         name,
                         vhost: Some(vhost),
                         durable: true,

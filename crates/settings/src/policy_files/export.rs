@@ -110,7 +110,13 @@ pub fn export_policy_file(
     let plain =
         BTreeMap::from_iter(plain.filter_map(|own| Some((&*own.name, own.password.as_deref()?))));
     let mut metadata = exporter.import(&definitions)?;
-    for FileDefaults { vhost, definition } in defaults {
+    let exported = definitions.vhosts.iter().flatten().filter_map(|entry| {
+        Some(FileDefaults {
+            vhost: VhostName::new(&entry.name),
+            definition: entry.defaults.clone()?,
+        })
+    });
+    for FileDefaults { vhost, definition } in exported.chain(defaults) {
         metadata.apply(&MetadataChange::SetVhostDefaults { vhost, definition })?;
     }
     exporter.remove_objects_of_clients(&mut metadata)?;
@@ -209,6 +215,7 @@ fn name_vhosts(definitions: &mut Definitions, default: &VhostName) {
         VhostDefinition {
             name: own.as_str().into(),
             limits: definitions.limits.clone().filter(|_| own == name),
+            defaults: definitions.defaults.clone().filter(|_| own == name),
             metadata: definitions
                 .metadata
                 .clone()

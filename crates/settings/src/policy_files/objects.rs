@@ -562,6 +562,9 @@ impl Reader<'_> {
         }
         let own = QueueDefinition {
             earlier_arguments: Vec::new(),
+            declared_by: None,
+            paused: None,
+            paused_until_ms: None,
             name,
             vhost: Some(vhost.clone()),
             durable: true,
