@@ -277,23 +277,31 @@ impl Authenticator {
 
     /// Authenticates a SASL response against the stored users alone.
     /// [`Authenticator::log_in_with_sasl`] asks the whole chain.
-    pub fn authenticate(
+    pub async fn authenticate(
         &self,
         mechanism: &str,
         response: &[u8],
         client: impl Into<LoginClient>,
     ) -> AuthOutcome {
         let client = client.into();
-        let claim = self.parse_sasl(mechanism, response, &client);
-        outcome(claim.and_then(|claim| {
-            self.log_in_internally(&claim.user, claim.password.as_deref(), client.address)
-        }))
+        let claim = match self.parse_sasl(mechanism, response, &client) {
+            Ok(claim) => claim,
+            Err(refusal) => return AuthOutcome::Refused(refusal),
+        };
+        let password = claim.password.as_deref();
+        outcome(
+            self.log_in_internally(&claim.user, password, client.address)
+                .await,
+        )
     }
 
     /// Authenticates a user name and password against the stored users alone.
     /// [`Authenticator::log_in`] asks the whole chain.
-    pub fn check_password(&self, user: &str, password: &[u8], peer: IpAddr) -> AuthOutcome {
-        outcome(self.log_in_internally(user.as_bytes(), Some(password), peer))
+    pub async fn check_password(&self, user: &str, password: &[u8], peer: IpAddr) -> AuthOutcome {
+        outcome(
+            self.log_in_internally(user.as_bytes(), Some(password), peer)
+                .await,
+        )
     }
 
     fn parse_sasl(
@@ -329,23 +337,30 @@ impl Authenticator {
 
     /// Checks that a user whose credentials were accepted may connect from `peer`. A login by
     /// certificate has no password, and is judged by that of the stored user.
-    fn check_address(
+    async fn check_address(
         &self,
         user: &str,
         password: Option<&[u8]>,
         peer: IpAddr,
     ) -> Result<(), AuthRefusal> {
-        let policy = self.policy.load();
+        let policy = self.policy.load_full();
         if policy.loopback_users.iter().any(|local| local == user) && !is_loopback(peer) {
             let user = user.to_owned();
             return Err(AuthRefusal::LoopbackOnly { user, peer });
         }
+        if policy.guest_password_from.admits(peer) {
+            return Ok(());
+        }
         let guest = GUEST.as_bytes();
         let has_guest_password = match password {
             Some(password) => password == guest,
-            None => self.internal.verify(user.as_bytes(), Some(guest)).is_ok(),
+            None => self
+                .internal
+                .verify(user.as_bytes(), Some(guest), peer)
+                .await
+                .is_ok(),
         };
-        if has_guest_password && !policy.guest_password_from.admits(peer) {
+        if has_guest_password {
             let user = user.to_owned();
             return Err(AuthRefusal::GuestPassword { user, peer });
         }
@@ -353,17 +368,17 @@ impl Authenticator {
     }
 
     /// Returns the name and the tags of a stored user.
-    fn log_in_internally(
+    async fn log_in_internally(
         &self,
         user: &[u8],
         password: Option<&[u8]>,
         peer: IpAddr,
     ) -> Result<(String, Tags), AuthRefusal> {
-        let tags = self.internal.verify(user, password)?;
+        let tags = self.internal.verify(user, password, peer).await?;
         let user = String::from_utf8_lossy(user).into_owned();
         // Checked after the password, so the log reveals the loopback restriction only for attempts
         // with the correct password.
-        self.check_address(&user, password, peer)?;
+        self.check_address(&user, password, peer).await?;
         Ok((user, tags))
     }
 }

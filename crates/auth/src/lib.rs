@@ -17,6 +17,7 @@ mod guest_password;
 mod login_throttle;
 mod mechanism;
 mod password;
+mod slow_hashes;
 
 pub use authenticator::{
     AuthOutcome, AuthPolicy, AuthRefusal, Authenticator, DamagedHash, LoginClient,

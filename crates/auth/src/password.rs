@@ -1,53 +1,34 @@
 //! Password hashes in RabbitMQ's format, so that definitions can be moved between the two brokers.
 //!
-//! The stored form is `base64(salt + hash(salt + password))`, where the salt is four random bytes.
+//! `broker_core::password_format` has the stored form and the algorithms.
 
 use std::fmt;
-use std::str::FromStr;
+use std::num::NonZeroU32;
 
+use aws_lc_rs::pbkdf2;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use broker_core::metadata::UserRecord;
+pub use broker_core::password_format::{HashingAlgorithm, InvalidHash, UnknownAlgorithm};
 use md5::Md5;
 use sha2::digest::Digest;
 use sha2::{Sha256, Sha512};
 use subtle::ConstantTimeEq;
 
-/// The hash function of a stored password.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum HashingAlgorithm {
-    /// MD5. It is accepted from old definitions and not used for new passwords.
-    Md5,
-    /// SHA-256, the default.
-    #[default]
-    Sha256,
-    /// SHA-512.
-    Sha512,
-}
+/// A hash does not store this number, so it belongs to the algorithm's name.
+// rabbitmq: rabbit_password_hashing_pbkdf2_sha256
+const PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(210_000).expect("it is not 0");
 
-/// The name of a hashing algorithm is not recognized.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown password hashing algorithm {name:?}")]
-pub struct UnknownAlgorithm {
-    /// The name as it was given.
-    pub name: String,
-}
-
-impl HashingAlgorithm {
-    /// Returns RabbitMQ's name of the algorithm, as in a user's `hashing_algorithm` field.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Md5 => "rabbit_password_hashing_md5",
-            Self::Sha256 => "rabbit_password_hashing_sha256",
-            Self::Sha512 => "rabbit_password_hashing_sha512",
-        }
-    }
-
-    fn digest(self, salt: &[u8], password: &[u8]) -> Vec<u8> {
-        match self {
-            Self::Md5 => salted::<Md5>(salt, password),
-            Self::Sha256 => salted::<Sha256>(salt, password),
-            Self::Sha512 => salted::<Sha512>(salt, password),
+fn digest_of(algorithm: HashingAlgorithm, salt: &[u8], password: &[u8]) -> Vec<u8> {
+    match algorithm {
+        HashingAlgorithm::Md5 => salted::<Md5>(salt, password),
+        HashingAlgorithm::Sha256 => salted::<Sha256>(salt, password),
+        HashingAlgorithm::Sha512 => salted::<Sha512>(salt, password),
+        HashingAlgorithm::Pbkdf2Sha256 => {
+            let mut digest = vec![0; algorithm.digest_bytes()];
+            let function = pbkdf2::PBKDF2_HMAC_SHA256;
+            pbkdf2::derive(function, PBKDF2_ITERATIONS, salt, password, &mut digest);
+            digest
         }
     }
 }
@@ -60,40 +41,13 @@ fn salted<D: Digest>(salt: &[u8], password: &[u8]) -> Vec<u8> {
         .to_vec()
 }
 
-impl FromStr for HashingAlgorithm {
-    type Err = UnknownAlgorithm;
-
-    /// Parses RabbitMQ's name. An empty name means MD5, the only algorithm of definitions that
-    /// predate the field.
-    fn from_str(name: &str) -> Result<Self, UnknownAlgorithm> {
-        match name {
-            "" | "rabbit_password_hashing_md5" => Ok(Self::Md5),
-            "rabbit_password_hashing_sha256" => Ok(Self::Sha256),
-            "rabbit_password_hashing_sha512" => Ok(Self::Sha512),
-            _ => Err(UnknownAlgorithm {
-                name: name.to_owned(),
-            }),
-        }
-    }
-}
-
 /// A stored password: its salt, digest and hashing algorithm.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HashedPassword {
     algorithm: HashingAlgorithm,
-    salt: [u8; SALT_BYTES],
+    salt: Vec<u8>,
     digest: Vec<u8>,
 }
-
-const SALT_BYTES: usize = 4;
-
-/// A stored hash is not the base64 encoding of a salt and a digest of the algorithm's length.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the stored password hash is invalid: expected the base64 encoding of a 4-byte salt and a hash \
-    of the user's hashing algorithm; set the password again"
-)]
-pub struct InvalidHash;
 
 impl HashedPassword {
     /// Hashes a password with the default algorithm. Returns the hash and the algorithm's name, as
@@ -109,17 +63,17 @@ impl HashedPassword {
         (hash.to_string().into(), algorithm.name().into())
     }
 
-    /// Hashes a password with a fresh salt.
+    /// Hashes a password with a fresh salt. With PBKDF2, this blocks for up to tenths of a second.
     pub fn new(algorithm: HashingAlgorithm, password: &[u8]) -> Self {
-        Self::with_salt(algorithm, rand::random(), password)
+        let salt = Vec::from_iter((0..algorithm.salt_bytes()).map(|_| rand::random::<u8>()));
+        Self::with_salt(algorithm, &salt, password)
     }
 
-    /// Hashes a password with a given salt, as needed to compare with a known hash.
-    pub fn with_salt(algorithm: HashingAlgorithm, salt: [u8; SALT_BYTES], password: &[u8]) -> Self {
+    fn with_salt(algorithm: HashingAlgorithm, salt: &[u8], password: &[u8]) -> Self {
         Self {
             algorithm,
-            salt,
-            digest: algorithm.digest(&salt, password),
+            salt: salt.to_vec(),
+            digest: digest_of(algorithm, salt, password),
         }
     }
 
@@ -128,18 +82,11 @@ impl HashedPassword {
     /// # Errors
     /// [`InvalidHash`] if it is not a valid hash for this algorithm.
     pub fn parse(algorithm: HashingAlgorithm, stored: &str) -> Result<Self, InvalidHash> {
-        // rabbitmq: ignores whitespace in the stored form
-        let stored: String = stored.split_ascii_whitespace().collect();
-        let bytes = BASE64.decode(stored).map_err(|_| InvalidHash)?;
-        let (salt, digest) = bytes.split_first_chunk().ok_or(InvalidHash)?;
-        let hash_bytes = algorithm.digest(salt, b"").len();
-        if digest.len() != hash_bytes {
-            return Err(InvalidHash);
-        }
+        let (salt, digest) = algorithm.decode(stored)?;
         Ok(Self {
             algorithm,
-            salt: *salt,
-            digest: digest.to_vec(),
+            salt,
+            digest,
         })
     }
 
@@ -148,10 +95,22 @@ impl HashedPassword {
         self.algorithm
     }
 
-    /// Returns whether `password` is correct. The comparison takes constant time.
+    /// Returns whether `password` is correct. The comparison takes constant time. This blocks as
+    /// long as [`HashedPassword::new`].
     pub fn matches(&self, password: &[u8]) -> bool {
-        let offered = self.algorithm.digest(&self.salt, password);
-        offered.ct_eq(&self.digest).into()
+        let offered = digest_of(self.algorithm, &self.salt, password);
+        bool::from(offered.ct_eq(&self.digest)) && self.can_match(password)
+    }
+
+    /// Returns whether a check takes too long for a thread that serves connections.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.algorithm == HashingAlgorithm::Pbkdf2Sha256
+    }
+
+    /// PBKDF2 pads a password with zero bytes. If a client could add them too, it would evade the
+    /// rules for the empty password and for `guest`.
+    pub(crate) fn can_match(&self, password: &[u8]) -> bool {
+        self.algorithm != HashingAlgorithm::Pbkdf2Sha256 || password.last() != Some(&0)
     }
 }
 
@@ -182,7 +141,7 @@ mod tests {
 
     #[test]
     fn the_documented_example_hashes_to_the_documented_text() {
-        let hashed = HashedPassword::with_salt(HashingAlgorithm::Sha256, SALT, b"test12");
+        let hashed = HashedPassword::with_salt(HashingAlgorithm::Sha256, &SALT, b"test12");
         assert_eq!(hashed.to_string(), DOCUMENTED);
     }
 
@@ -225,7 +184,7 @@ mod tests {
             for (salt, password, stored) in
                 [(SALT, "test12", documented), (OTHER_SALT, OTHER, other)]
             {
-                let computed = HashedPassword::with_salt(algorithm, salt, password.as_bytes());
+                let computed = HashedPassword::with_salt(algorithm, &salt, password.as_bytes());
                 assert_eq!(computed.to_string(), stored, "{algorithm:?}");
                 let parsed = HashedPassword::parse(algorithm, stored).expect("a hash");
                 assert!(parsed.matches(password.as_bytes()), "{algorithm:?}");
@@ -234,14 +193,35 @@ mod tests {
         }
     }
 
+    /// Computed with Python's `hashlib.pbkdf2_hmac("sha256", password, salt, 210_000, 32)`.
+    #[test]
+    fn pbkdf2_matches_hashes_of_another_implementation() {
+        let longer_than_a_block = "long ".repeat(20);
+        for (password, stored) in [
+            (
+                "test12",
+                "AAECAwQFBgcICQoLDA0OD59QWCF6KYjDzF6ZKlPDTtlTVi/D3w1n7IXK5Ut3u81O",
+            ),
+            (
+                OTHER,
+                "8PHy8/T19vf4+fr7/P3+//PbVFBtSmP8WNpl7uL7FB0MjUXnM8ODHFBf0r3gxFbD",
+            ),
+            (
+                longer_than_a_block.as_str(),
+                "AAECAwQFBgcICQoLDA0ODyZQUyvlw27+46ZS3kI/uCisLNUVnR6hhOSQAHY3gAaf",
+            ),
+        ] {
+            let parsed =
+                HashedPassword::parse(HashingAlgorithm::Pbkdf2Sha256, stored).expect("a hash");
+            assert!(parsed.matches(password.as_bytes()), "{password}");
+            assert!(!parsed.matches(format!("{password}\0").as_bytes()));
+            assert_eq!(parsed.to_string(), stored);
+        }
+    }
+
     #[test]
     fn every_algorithm_reads_what_it_writes() {
-        let algorithms = [
-            HashingAlgorithm::Md5,
-            HashingAlgorithm::Sha256,
-            HashingAlgorithm::Sha512,
-        ];
-        for algorithm in algorithms {
+        for algorithm in HashingAlgorithm::ALL {
             let stored = HashedPassword::new(algorithm, "pässword".as_bytes()).to_string();
             let read = HashedPassword::parse(algorithm, &stored).expect("its own form");
             assert!(read.matches("pässword".as_bytes()), "{algorithm:?}");

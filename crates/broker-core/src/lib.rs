@@ -34,6 +34,7 @@ pub mod names;
 mod object_kind;
 pub mod object_memory;
 pub mod parameter_error;
+pub mod password_format;
 pub mod pattern;
 pub mod permission;
 pub mod placement;

@@ -469,7 +469,7 @@ async fn authenticate(parts: &Parts, api: &Api) -> Result<Caller> {
     }
     api.broker().caught_up().await;
     match credentials_of(parts) {
-        credentials if has_key => Ok(operator_caller(api, credentials, peer)),
+        credentials if has_key => Ok(operator_caller(api, credentials, peer).await),
         Some((user, password)) => check_login(api, &user, &password, peer).await,
         None => {
             api.auth_attempts().failed();
@@ -507,11 +507,19 @@ fn is_operator_key(api: &Api, key: &[u8], peer: IpAddr) -> bool {
 /// Identifies the holder of the operator key. Tools send their default credentials along with the
 /// key. If those belong to an administrator, the request runs under that name. Otherwise they are
 /// ignored and do not count as a failed login.
-fn operator_caller(api: &Api, credentials: Option<(String, Vec<u8>)>, peer: IpAddr) -> Caller {
-    let check = |(user, password): (String, Vec<u8>)| {
-        api.authenticator().check_password(&user, &password, peer)
+async fn operator_caller(
+    api: &Api,
+    credentials: Option<(String, Vec<u8>)>,
+    peer: IpAddr,
+) -> Caller {
+    let Some((user, password)) = credentials else {
+        return Caller::operator();
     };
-    let Some(AuthOutcome::Authenticated { user, tags }) = credentials.map(check) else {
+    let outcome = api
+        .authenticator()
+        .check_password(&user, &password, peer)
+        .await;
+    let AuthOutcome::Authenticated { user, tags } = outcome else {
         return Caller::operator();
     };
     api.auth_attempts().succeeded();

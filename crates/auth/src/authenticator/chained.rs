@@ -68,7 +68,8 @@ impl Authenticator {
         if client.is_never_local {
             // A link has the private address of a node, wherever its author is.
             let nowhere = Ipv4Addr::UNSPECIFIED.into();
-            self.check_address(&user.name, login.secret.as_deref(), nowhere)?;
+            self.check_address(&user.name, login.secret.as_deref(), nowhere)
+                .await?;
         }
         Ok(user)
     }
@@ -81,7 +82,9 @@ impl Authenticator {
         if self.chain.is_internal_only() {
             // This gives the internal back end's own refusals.
             let (user, password) = (login.user.as_bytes(), login.secret.as_deref());
-            let (user, tags) = self.log_in_internally(user, password, login.address)?;
+            let (user, tags) = self
+                .log_in_internally(user, password, login.address)
+                .await?;
             return Ok(AuthenticatedUser::internal(user, tags));
         }
         self.ask_chain(login, CacheUse::Allowed).await.result
@@ -115,6 +118,7 @@ impl Authenticator {
         let result = match user {
             Some(user) => self
                 .check_address(&user.name, login.secret.as_deref(), login.address)
+                .await
                 .map(|()| user),
             None => Err(AuthRefusal::NotAccepted {
                 user: login.user.clone(),

@@ -3,6 +3,8 @@
 use std::assert_matches;
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 use super::*;
 
@@ -54,8 +56,27 @@ fn authenticator(policy: AuthPolicy) -> Authenticator {
     Authenticator::new(policy, users())
 }
 
+/// Returns the result of a login that must not wait, as none with a fast hash does.
+fn at_once(login: impl Future<Output = AuthOutcome>) -> AuthOutcome {
+    match pin!(login).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => panic!("the login waits"),
+    }
+}
+
+impl Authenticator {
+    fn sasl(
+        &self,
+        mechanism: &str,
+        response: &[u8],
+        client: impl Into<LoginClient>,
+    ) -> AuthOutcome {
+        at_once(self.authenticate(mechanism, response, client))
+    }
+}
+
 fn plain(response: &str, peer: IpAddr) -> AuthOutcome {
-    authenticator(AuthPolicy::default()).authenticate("PLAIN", response.as_bytes(), peer)
+    authenticator(AuthPolicy::default()).sasl("PLAIN", response.as_bytes(), peer)
 }
 
 #[track_caller]
@@ -99,7 +120,7 @@ fn refusals_have_a_reason_for_the_log() {
         (
             "\0damaged\0x",
             "user \"damaged\" cannot log in: the stored password hash is invalid: expected the \
-             base64 encoding of a 4-byte salt and a hash of the user's hashing algorithm; set the \
+             base64 encoding of a salt and a hash of the user's hashing algorithm; set the \
              password again",
         ),
         (
@@ -116,8 +137,7 @@ fn refusals_have_a_reason_for_the_log() {
 
 #[test]
 fn a_name_that_is_not_utf8_is_an_unknown_user() {
-    let outcome =
-        authenticator(AuthPolicy::default()).authenticate("PLAIN", b"\0\xff\0x", LOOPBACK);
+    let outcome = authenticator(AuthPolicy::default()).sasl("PLAIN", b"\0\xff\0x", LOOPBACK);
     let user = "\u{fffd}".to_owned();
     assert_eq!(refused(outcome), AuthRefusal::UnknownUser { user });
 }
@@ -174,17 +194,17 @@ fn empty_loopback_users_allows_remote_logins() {
         guest_password_from: GuestPasswordFrom::Anywhere,
         ..AuthPolicy::default()
     };
-    let outcome = authenticator(policy).authenticate("PLAIN", b"\0guest\0guest", REMOTE);
+    let outcome = authenticator(policy).sasl("PLAIN", b"\0guest\0guest", REMOTE);
     assert_matches!(outcome, AuthOutcome::Authenticated { .. });
 }
 
 #[test]
 fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
     let default = authenticator(AuthPolicy::default());
-    let outcome = default.authenticate("ANONYMOUS", b"whatever", LOOPBACK);
+    let outcome = default.sasl("ANONYMOUS", b"whatever", LOOPBACK);
     assert_matches!(outcome, AuthOutcome::Authenticated { user, .. } if user == "guest");
 
-    let refusal = refused(default.authenticate("ANONYMOUS", b"", REMOTE));
+    let refusal = refused(default.sasl("ANONYMOUS", b"", REMOTE));
     assert_eq!(
         refusal,
         AuthRefusal::LoopbackOnly {
@@ -198,7 +218,7 @@ fn anonymous_logs_in_as_the_configured_user_and_is_bound_by_its_rules() {
         anonymous,
         ..AuthPolicy::default()
     });
-    let refusal = refused(changed.authenticate("ANONYMOUS", b"", LOOPBACK));
+    let refusal = refused(changed.sasl("ANONYMOUS", b"", LOOPBACK));
     assert_eq!(
         refusal,
         AuthRefusal::WrongPassword {
@@ -237,7 +257,7 @@ fn a_mechanism_that_is_not_offered_is_a_protocol_error() {
         ..AuthPolicy::default()
     });
     for mechanism in ["PLAIN", "EXTERNAL", "", "amqplain"] {
-        let refusal = refused(narrow.authenticate(mechanism, b"\0guest\0guest", LOOPBACK));
+        let refusal = refused(narrow.sasl(mechanism, b"\0guest\0guest", LOOPBACK));
         assert!(!refusal.is_access_refused());
         assert_eq!(
             refusal.to_string(),
@@ -256,8 +276,9 @@ fn a_malformed_sasl_response_is_a_protocol_error() {
 #[test]
 fn passwords_over_http_follow_the_same_rules() {
     let authenticator = authenticator(AuthPolicy::default());
-    let check =
-        |user, password: &str, peer| authenticator.check_password(user, password.as_bytes(), peer);
+    let check = |user, password: &str, peer| {
+        at_once(authenticator.check_password(user, password.as_bytes(), peer))
+    };
     assert_matches!(
         check("alice", "wonderland", REMOTE),
         AuthOutcome::Authenticated { .. }
@@ -310,7 +331,7 @@ fn external_is_offered_only_with_a_client_certificate() {
 #[test]
 fn external_logs_in_the_certificates_user_without_a_password() {
     let external = with_external();
-    let log_in = |client: LoginClient| external.authenticate("EXTERNAL", b"ignored", client);
+    let log_in = |client: LoginClient| external.sasl("EXTERNAL", b"ignored", client);
     let AuthOutcome::Authenticated { user, .. } = log_in(certified("certificate", REMOTE)) else {
         panic!("the user exists");
     };
@@ -334,7 +355,7 @@ fn external_uses_the_legacy_name_only_if_no_user_has_the_current_one() {
             legacy_certificate_name: Some(legacy.to_owned()),
             ..certified(name, REMOTE)
         };
-        match external.authenticate("EXTERNAL", b"", client) {
+        match external.sasl("EXTERNAL", b"", client) {
             AuthOutcome::Authenticated { user, .. } => Ok(user),
             AuthOutcome::Refused(refusal) => Err(refusal),
         }
@@ -366,7 +387,7 @@ fn set_policy_applies_to_every_clone() {
         ..AuthPolicy::default()
     });
     assert_eq!(other.offered_mechanisms(false), "PLAIN");
-    let outcome = other.authenticate("PLAIN", b"\0guest\0guest", REMOTE);
+    let outcome = other.sasl("PLAIN", b"\0guest\0guest", REMOTE);
     assert!(
         matches!(outcome, AuthOutcome::Authenticated { .. }),
         "{outcome:?}"
@@ -399,4 +420,47 @@ async fn the_password_guest_is_restricted_under_any_name_and_mechanism() {
     let response = b"\0alice\0wonderland";
     let other = image.log_in_with_sasl("PLAIN", response, &link).await;
     assert!(other.is_ok());
+}
+
+#[tokio::test]
+async fn a_pbkdf2_user_logs_in_by_the_same_rules() {
+    let slow = |password| record(HashingAlgorithm::Pbkdf2Sha256, password);
+    let users = HashMap::from([("carol", slow("secret")), ("admin", slow("guest"))]);
+    let policy = AuthPolicy {
+        mechanisms: vec![Mechanism::External],
+        ..AuthPolicy::default()
+    };
+    let authenticator = Authenticator::new(policy, Arc::new(Users(users)));
+    let check = async |user: &str, password: &str| {
+        authenticator
+            .check_password(user, password.as_bytes(), REMOTE)
+            .await
+    };
+    assert_matches!(
+        refused(check("carol", "other").await),
+        AuthRefusal::WrongPassword { .. }
+    );
+    assert_matches!(
+        check("carol", "secret").await,
+        AuthOutcome::Authenticated { .. }
+    );
+    assert_matches!(
+        refused(check("admin", "guest\0").await),
+        AuthRefusal::WrongPassword { .. }
+    );
+    assert_matches!(
+        refused(check("admin", "guest").await),
+        AuthRefusal::GuestPassword { .. }
+    );
+
+    let by_certificate =
+        |user: &str| authenticator.authenticate("EXTERNAL", b"", certified(user, REMOTE));
+    assert_matches!(
+        by_certificate("carol").await,
+        AuthOutcome::Authenticated { .. }
+    );
+    assert_matches!(
+        refused(by_certificate("admin").await),
+        AuthRefusal::GuestPassword { .. }
+    );
 }

@@ -1,5 +1,6 @@
 //! The back end of the users that the broker stores.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use broker_core::names::INTERNAL_BACKEND;
 use super::{Authorizer, Backend, BackendError, Identity, Login};
 use crate::authenticator::{AuthRefusal, UserDirectory, UserRecord};
 use crate::password::{HashedPassword, HashingAlgorithm};
+use crate::slow_hashes::SLOW_HASHES;
 
 /// Checks passwords against the hashes in a [`UserDirectory`].
 #[derive(Clone)]
@@ -36,10 +38,11 @@ impl InternalBackend {
     }
 
     /// Returns the tags of a user. Without a password, the user only has to exist.
-    pub(crate) fn verify(
+    pub(crate) async fn verify(
         &self,
         user: &[u8],
         password: Option<&[u8]>,
+        peer: IpAddr,
     ) -> Result<Vec<Box<str>>, AuthRefusal> {
         let found = std::str::from_utf8(user)
             .ok()
@@ -50,16 +53,17 @@ impl InternalBackend {
             return Err(AuthRefusal::UnknownUser { user });
         };
         if let Some(password) = password {
-            self.verify_password(&user, &record, password)?;
+            self.verify_password(&user, &record, password, peer).await?;
         }
         Ok(record.tags)
     }
 
-    fn verify_password(
+    async fn verify_password(
         &self,
         user: &str,
         record: &UserRecord,
         password: &[u8],
+        peer: IpAddr,
     ) -> Result<(), AuthRefusal> {
         let user = || user.to_owned();
         if record.password_hash.is_empty() {
@@ -69,19 +73,30 @@ impl InternalBackend {
         let stored = record
             .stored_hash()
             .map_err(|hash| AuthRefusal::DamagedHash { user: user(), hash })?;
+        let is_correct = if stored.is_slow() {
+            // Boxed, so that other logins do not pay for its size.
+            Box::pin(SLOW_HASHES.matches(stored, password, peer)).await
+        } else {
+            stored.matches(password)
+        };
         // rabbitmq: an empty password never logs in, whatever its hash
-        if !stored.matches(password) || password.is_empty() {
+        if !is_correct || password.is_empty() {
             return Err(AuthRefusal::WrongPassword { user: user() });
         }
         Ok(())
     }
 
-    fn identify(&self, user: &str, password: Option<&[u8]>) -> Result<Identity, BackendError> {
+    async fn identify(
+        &self,
+        login: &Login,
+        password: Option<&[u8]>,
+    ) -> Result<Identity, BackendError> {
         let tags = self
-            .verify(user.as_bytes(), password)
+            .verify(login.user.as_bytes(), password, login.address)
+            .await
             .map_err(|refusal| BackendError::Refused(refusal.to_string()))?;
         Ok(Identity {
-            user: user.to_owned(),
+            user: login.user.clone(),
             tags,
             expires_at_ms: None,
             authorizer: Authorizer::Internal,
@@ -101,10 +116,10 @@ impl Backend for InternalBackend {
     }
 
     async fn login(&self, login: &Login) -> Result<Identity, BackendError> {
-        self.identify(&login.user, login.secret.as_deref())
+        self.identify(login, login.secret.as_deref()).await
     }
 
     async fn authorize(&self, login: &Login) -> Result<Identity, BackendError> {
-        self.identify(&login.user, None)
+        self.identify(login, None).await
     }
 }

@@ -142,9 +142,14 @@ async fn mirroring_keys_are_dropped_by_an_import_and_refused_in_a_single_policy(
     admin.expect_put(400, "/api/policies/%2F/p", policy).await;
 }
 
-/// Users as RabbitMQ exports them: password `test12`, salt 908dc60a, each algorithm. Made by Python's
+/// Users as RabbitMQ exports them, with the password `test12` and each algorithm. Made by Python's
 /// hashlib; that of SHA-256 is the example of RabbitMQ's documentation.
-const THEIRS: [(&str, &str, &str); 3] = [
+const THEIRS: [(&str, &str, &str); 4] = [
+    (
+        "pbkdf2",
+        "rabbit_password_hashing_pbkdf2_sha256",
+        "AAECAwQFBgcICQoLDA0OD59QWCF6KYjDzF6ZKlPDTtlTVi/D3w1n7IXK5Ut3u81O",
+    ),
     (
         "md5",
         "rabbit_password_hashing_md5",
