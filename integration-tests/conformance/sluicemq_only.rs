@@ -147,6 +147,23 @@ fn the_product_is_sluicemq_and_the_version_is_rabbitmq_4_3() {
     });
 }
 
+// RabbitMQ has this from 4.4 on.
+#[test]
+fn a_client_chooses_the_prefix_of_a_generated_name() {
+    own_broker(|| {
+        let channel = broker().channel();
+        let with = |prefix: &str| {
+            QueueSpec::transient("")
+                .exclusive()
+                .argument("x-name-prefix", prefix)
+        };
+        let name = channel.declare(&with("shop")).name;
+        assert_eq!(name.strip_prefix("shop-").map(str::len), Some(22), "{name}");
+        channel.put(&name, "a");
+        assert_eq!(channel.get_soon(&name).text(), "a");
+    });
+}
+
 // `node.product` is for clients that insist on a name.
 #[test]
 fn the_product_name_can_be_set() {

@@ -6,18 +6,20 @@
 //! [`ConsumerArguments::parse`] handles the arguments of `basic.consume`.
 
 mod equivalence;
+mod name_prefix;
 
 use std::sync::LazyLock;
 
 use amqp::{Table, Value};
 
 pub(crate) use equivalence::{compare_flag, compare_text, compare_value, is_same_argument};
+pub use name_prefix::take_name_prefix;
 
 use crate::names::{QueueName, VhostName};
 use crate::policy::{first_work_argument, invalid_own_argument};
 use crate::policy_value::{ErlangBinary, PolicyValue};
 use crate::refusal::{ArgumentError, Refusal, Resource, Result, StreamError};
-use crate::setting_table::{Check, SETTINGS, Setting, Values};
+use crate::setting_table::{Check, SETTINGS, Setting, Values, rows};
 use crate::settings::{
     FILTER_BYTES_RANGE, LeaderLocator, QueueKind, RETRY_MULTIPLIER_MAX, SEGMENT_BYTES_MAX,
 };
@@ -41,6 +43,8 @@ pub const MAX_CONSUMERS: &str = "x-max-consumers";
 
 /// Release 0.5.0 does not know it, so no queue type refuses it.
 pub(crate) const MAX_WAIT: &str = "x-max-wait";
+/// Release 0.5.0 does not know it either.
+pub(crate) const INITIAL_OFFSET: &str = "x-stream-initial-offset";
 const MESSAGE_TTL: &str = "x-message-ttl";
 pub(crate) const DEAD_LETTER_ROUTING_KEY: &str = "x-dead-letter-routing-key";
 pub(crate) const MAX_AGE: &str = "x-max-age";
@@ -194,6 +198,24 @@ pub(crate) fn check_positive(
     }
 }
 
+/// Returns the offset at which a declaration asks a stream to start.
+///
+/// # Errors
+/// `InvalidArgument`. As with [`check_positive`], applying a declaration must not fail because of it.
+pub(crate) fn initial_offset(
+    arguments: &Table,
+    queue: &QueueName,
+    vhost: &VhostName,
+) -> Result<u64> {
+    let Some(value) = arguments.get(INITIAL_OFFSET) else {
+        return Ok(0);
+    };
+    check_among(rows::STREAM_INITIAL_OFFSET.values, value)
+        .and_then(|()| integer(value))
+        .map(i64::unsigned_abs)
+        .map_err(|why| invalid_argument(INITIAL_OFFSET, why, queue, vhost))
+}
+
 /// Checks the arguments of a new queue: first the values of the arguments that its type supports,
 /// then that it has no argument of another queue type.
 ///
@@ -217,7 +239,7 @@ pub(crate) fn check_queue_arguments(
     let of_others = ARGUMENTS
         .iter()
         .filter(|argument| !matches!(argument.check, Check::Work))
-        .filter(|argument| ![PLACEMENT_TAG, MAX_WAIT].contains(&argument.key))
+        .filter(|argument| ![PLACEMENT_TAG, MAX_WAIT, INITIAL_OFFSET].contains(&argument.key))
         .find(|argument| !argument.kinds.contains(&kind) && arguments.contains_key(argument.key));
     match of_others {
         Some(argument) => Err(unsupported_argument(argument.key, kind, queue, vhost)),

@@ -1,9 +1,9 @@
 //! The rules of streams.
 //!
-//! A stream is an append-only log. Each message has an *offset*: the first has 0, and each later
-//! one the next number. Consuming removes nothing, and every consumer has its own position. Only
-//! *retention* removes messages, from the start of the log. A *named offset* is a position that the
-//! broker stores for the consumers that ask for it.
+//! A stream is an append-only log. Each message has an *offset*: the first has the *initial
+//! offset*, by default 0, and each later one the next number. Consuming removes nothing, and every
+//! consumer has its own position. Only *retention* removes messages, from the start of the log. A
+//! *named offset* is a position that the broker stores for the consumers that ask for it.
 //!
 //! - [`ConsumeRequest::parse`] validates `basic.consume`, and yields a [`StreamStart`] and a
 //!   [`StreamFilter`].
@@ -29,3 +29,6 @@ pub use start::{Seek, StreamStart};
 /// The header that carries the offset in every delivery, as a signed 64-bit integer. It replaces a
 /// header of that name from the publisher.
 pub const OFFSET_HEADER: &str = "x-stream-offset";
+
+/// The greatest initial offset. Offsets have 48 bits, so this leaves half of them for the messages.
+pub const INITIAL_OFFSET_MAX: i64 = (1 << 47) - 1;

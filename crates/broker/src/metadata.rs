@@ -188,7 +188,9 @@ impl MetadataStore {
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
-        if let Err(refusal) = value_checks::check_change(change) {
+        let checked = value_checks::check_change(change)
+            .and_then(|()| value_checks::check_understood(change, &|| self.read()));
+        if let Err(refusal) = checked {
             // The receiver is still alive, so this cannot fail.
             let _ = sender.send((0, Err(refusal)));
             return receiver;

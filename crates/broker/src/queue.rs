@@ -143,7 +143,7 @@ impl QueueRole {
     pub(crate) fn of(record: &QueueRecord, memory: &MemoryTree) -> Self {
         match record.kind {
             QueueKind::Classic | QueueKind::Quorum => Self::Queue(empty_state(record, memory)),
-            QueueKind::Stream => Self::Stream(Arc::new(Stream::new(record.id, &record.settings))),
+            QueueKind::Stream => Self::Stream(Arc::new(Stream::new(record))),
         }
     }
 

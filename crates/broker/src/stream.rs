@@ -31,7 +31,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use broker_core::Timestamp;
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::settings::QueueSettings;
 use broker_core::stream::Retention;
 use bytes::Bytes;
@@ -54,6 +54,8 @@ const TAIL_BYTES_MAX: u64 = 8 << 20;
 
 pub(crate) struct Stream {
     pub(crate) id: QueueId,
+    /// The offset of the first message that was ever published.
+    pub(crate) initial_offset: u64,
     /// Notifies all waiters when the log has changed.
     pub(crate) changed: Notify,
     pub(crate) pending_offsets: PendingOffsets,
@@ -94,12 +96,14 @@ pub(crate) struct StreamBounds {
 }
 
 impl Stream {
-    pub(crate) fn new(id: QueueId, settings: &QueueSettings) -> Self {
+    pub(crate) fn new(record: &QueueRecord) -> Self {
+        let retention = Retention::of(&record.settings);
         Self {
-            id,
+            id: record.id,
+            initial_offset: record.initial_offset,
             changed: Notify::new(),
             pending_offsets: PendingOffsets::default(),
-            log: Mutex::new(StreamLog::new(Retention::of(settings))),
+            log: Mutex::new(StreamLog::new(retention, record.initial_offset)),
             writer: Mutex::default(),
             shared_blocks: SharedBlocks::default(),
             readers: Mutex::default(),

@@ -14,9 +14,10 @@ use super::queue_checks::{
 use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
-use super::{Metadata, check_capacity, check_name_length, limits};
+use super::{Feature, Metadata, check_capacity, check_name_length, limits};
 use crate::arguments::{
-    check_dead_letter_exchange, check_queue_arguments, check_work_queue_arguments, queue_kind,
+    check_dead_letter_exchange, check_queue_arguments, check_work_queue_arguments, initial_offset,
+    queue_kind,
 };
 use crate::ids::{ConnectionId, NodeId, QueueId};
 use crate::names::{UserName, VhostName};
@@ -240,8 +241,16 @@ impl Metadata {
             paused: false,
             paused_until_ms: None,
             is_default_dead_letter_queue: false,
+            initial_offset: self.initial_offset_of(wanted, kind),
             settings: Arc::default(),
         }
+    }
+
+    fn initial_offset_of(&self, wanted: &QueueDeclaration, kind: QueueKind) -> u64 {
+        if kind != QueueKind::Stream || !self.has_feature(Feature::SafeDefaults) {
+            return 0;
+        }
+        initial_offset(&wanted.arguments, &wanted.queue, &wanted.vhost).unwrap_or(0)
     }
 
     /// Adds a record from [`Metadata::new_queue_record`].

@@ -110,6 +110,7 @@ mod tests {
             earlier_arguments: Box::default(),
             paused: false,
             paused_until_ms: None,
+            initial_offset: 0,
             is_default_dead_letter_queue: false,
             settings: Arc::default(),
         })

@@ -70,10 +70,18 @@ pub struct QueueRecord {
     /// no limit of a tenant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_default_dead_letter_queue: bool,
+    /// The offset of a stream's first message. It is not read from `arguments`, because a stream that
+    /// release 0.5.0 has declared starts at 0 whatever they say.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub initial_offset: u64,
     /// The effective settings, merged from arguments, policies and defaults. They are not stored,
     /// but recomputed when a snapshot is restored.
     #[serde(skip)]
     pub settings: Arc<QueueSettings>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl QueueRecord {

@@ -8,6 +8,7 @@ use crate::settings::QueueKind::{self, Classic, Quorum, Stream};
 use crate::settings::{
     FILTER_BYTES_RANGE, QueueSettings, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
 };
+use crate::stream::INITIAL_OFFSET_MAX;
 use crate::work_queue::{
     DEDUPLICATION_WINDOW_MAX_MS, DeduplicationSettings, DeliveryRate, GroupSettings, KeySource,
     RATE_PERIOD_MAX_MS,
@@ -507,6 +508,15 @@ table! {
         values: at_least(1),
         argument: argument("x-quorum-initial-group-size", QUORUM, Check::Values),
         current: Some(|s| number(s.initial_group_size)),
+        ..SETTING
+    };
+    STREAM_INITIAL_OFFSET = Setting {
+        key: "stream-initial-offset",
+        section: Section::Declaration,
+        description: "The offset of the first message",
+        default: "0",
+        values: between(0, INITIAL_OFFSET_MAX),
+        argument: argument("x-stream-initial-offset", STREAM, Check::Lenient),
         ..SETTING
     };
     TARGET_GROUP_SIZE = Setting {

@@ -1,6 +1,15 @@
 //! Declarations of streams, and the policies that apply to them.
 
+use amqp::{Table, Value};
+use serde_json::json;
+
+use super::additive_policies::{queue, with_queue};
 use super::check;
+use super::queue_arguments::declaration;
+use crate::metadata::Metadata;
+use crate::refusal::Refusal;
+use crate::stream::INITIAL_OFFSET_MAX;
+use crate::value_checks::{check_change, check_understood};
 
 #[test]
 fn a_stream_is_durable_and_takes_only_its_own_arguments() {
@@ -58,4 +67,51 @@ fn a_policy_overrides_the_argument_unless_it_has_a_key_that_streams_lack() {
         settings s => max-age=7D(policy:p) max-length-bytes=20(operator:ops)
         ",
     );
+}
+
+fn starting_at(offset: Value) -> Table {
+    let mut arguments = Table::new();
+    arguments.insert("x-stream-initial-offset", offset);
+    arguments
+}
+
+#[test]
+fn an_initial_offset_is_checked_and_fixed() {
+    let stream_at = |offset: Value| declaration("stream", starting_at(offset));
+    for invalid in [
+        Value::I64(-1),
+        Value::I64(INITIAL_OFFSET_MAX + 1),
+        Value::from("5"),
+    ] {
+        assert!(check_change(&stream_at(invalid.clone())).is_err());
+        let replayed = with_queue("stream", starting_at(invalid));
+        assert_eq!(queue(&replayed).initial_offset, 0);
+    }
+    assert!(check_change(&stream_at(Value::I64(INITIAL_OFFSET_MAX))).is_ok());
+
+    let mut metadata = with_queue("stream", starting_at(Value::I64(500)));
+    assert_eq!(queue(&metadata).initial_offset, 500);
+    assert!(metadata.apply(&stream_at(Value::I64(500))).is_ok());
+    let refused = metadata.apply(&stream_at(Value::I64(501)));
+    assert!(matches!(refused, Err(Refusal::InequivalentArgument { .. })));
+}
+
+#[test]
+fn an_initial_offset_waits_for_the_upgrade_and_moves_no_earlier_stream() {
+    let mut metadata = Metadata::default();
+    for migration in metadata.due_migrations() {
+        metadata.apply(&migration).unwrap();
+    }
+    let vhost = serde_json::from_value(json!({"change": "put_vhost", "vhost": "/", "record": {}}));
+    metadata.apply(&vhost.unwrap()).unwrap();
+    let change = declaration("stream", starting_at(Value::I64(500)));
+    let refused = check_understood(&change, &|| &metadata);
+    assert!(matches!(refused, Err(Refusal::UpgradeUnfinished { .. })));
+    let upgraded = metadata.clone().upgraded();
+    assert!(check_understood(&change, &|| &upgraded).is_ok());
+
+    // A node of release 0.5.0 logs it, and its clients may declare the stream again.
+    metadata.apply(&change).unwrap();
+    assert!(check_understood(&change, &|| &metadata).is_ok());
+    assert_eq!(queue(&metadata.upgraded()).initial_offset, 0);
 }

@@ -415,10 +415,11 @@ impl Broker {
         let (node, mut balance) = (self.node(), view.balance);
         if let Some(stream) = queue.as_stream() {
             let summary = stream.summary();
-            balance.entered = summary.next_offset;
+            let since_start = |offset: u64| offset.saturating_sub(stream.initial_offset);
+            balance.entered = since_start(summary.next_offset);
             balance.present = summary.next_offset.saturating_sub(summary.first_offset);
             let removed = &mut balance.removed;
-            removed.add(RemovalReason::Retention, summary.first_offset);
+            removed.add(RemovalReason::Retention, since_start(summary.first_offset));
         } else if let Some(replication) = &node.replication
             && node.context().is_remote(queue)
         {

@@ -34,9 +34,9 @@ pub(crate) fn node_of_suffix(suffix: &str) -> Option<u64> {
     })
 }
 
-// rabbitmq: amq.gen- and 22 URL-safe base64 characters.
-pub(crate) fn queue() -> QueueName {
-    QueueName::new(format!("amq.gen-{}", suffix()))
+// rabbitmq: the prefix, a hyphen and 22 URL-safe base64 characters.
+pub(crate) fn queue(prefix: &str) -> QueueName {
+    QueueName::new(format!("{prefix}-{}", suffix()))
 }
 
 // rabbitmq: amq.ctag- and 22 URL-safe base64 characters.

@@ -91,6 +91,7 @@ pub(crate) fn record(exchange: &ExchangeRecord) -> Option<QueueRecord> {
         earlier_arguments: Box::default(),
         paused: false,
         paused_until_ms: None,
+        initial_offset: 0,
         is_default_dead_letter_queue: false,
         settings: Arc::new(settings(&exchange.name)),
     })

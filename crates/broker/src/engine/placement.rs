@@ -135,6 +135,7 @@ fn locator_of_new_classic_queue(
         earlier_arguments: Box::default(),
         paused: false,
         paused_until_ms: None,
+        initial_offset: 0,
         is_default_dead_letter_queue: false,
         settings: Arc::default(),
     };

@@ -27,6 +27,15 @@ pub(crate) struct StreamState {
 }
 
 impl StreamState {
+    /// Returns the state of a stream to which nothing has been applied.
+    pub(crate) fn new(initial_offset: u64) -> Self {
+        Self {
+            first_offset: initial_offset,
+            next_offset: initial_offset,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn encode(&self) -> Bytes {
         let mut bytes = vec![VERSION];
         postcard::to_extend(self, &mut bytes)

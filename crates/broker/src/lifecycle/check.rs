@@ -21,6 +21,7 @@ use crate::engine::route::is_persisted;
 use crate::format::batch::{BatchCommand, BatchCommands, Blob};
 use crate::format::ids::{METADATA_STREAM, entry_id};
 use crate::format::stream_block::StreamBlock;
+use crate::format::stream_checkpoint::StreamState;
 use crate::replication::comparison::set_aside::write_message;
 
 /// The maximum number of salvage files that are open at once.
@@ -217,8 +218,11 @@ impl MessageScanner<'_> {
         let stored = self.stored;
         self.streams.entry(queue).or_insert_with(|| {
             let trimmed_to = stored.trims.get(&queue).copied().unwrap_or(0);
+            let metadata = stored.metadata.read();
+            let record = metadata.queue_by_id(QueueId(queue));
+            let initial = record.map(|record| StreamState::new(record.initial_offset));
             StreamScan::new(
-                stored.streams.get(&queue),
+                stored.streams.get(&queue).or(initial.as_ref()),
                 trimmed_to,
                 stored.metadata_readable,
             )

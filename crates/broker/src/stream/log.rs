@@ -71,8 +71,8 @@ fn blocks_from<'a>(
 }
 
 impl StreamLog {
-    pub(super) fn new(retention: Retention) -> Self {
-        let state = StreamState::default();
+    pub(super) fn new(retention: Retention, initial_offset: u64) -> Self {
+        let state = StreamState::new(initial_offset);
         Self {
             checkpoint: (0, state.encode()),
             state,
@@ -281,7 +281,7 @@ mod tests {
 
     /// Returns a log with one batch for each list of publish times.
     fn log_of(batches: &[&[u64]]) -> StreamLog {
-        let mut log = StreamLog::new(Retention::of(&QueueSettings::default()));
+        let mut log = StreamLog::new(Retention::of(&QueueSettings::default()), 0);
         for (index, times) in (1..).zip(batches) {
             let entries = times.iter().map(|ms| BlockEntry {
                 at: 0,
@@ -306,10 +306,13 @@ mod tests {
     #[test]
     fn a_held_stream_is_cut_inside_its_segment_and_counts_what_is_left() {
         let large = 1_000 + MESSAGE_OVERHEAD_BYTES as u64;
-        let mut log = StreamLog::new(Retention::of(&QueueSettings {
-            max_length_bytes: Some(2 * large),
-            ..QueueSettings::default()
-        }));
+        let mut log = StreamLog::new(
+            Retention::of(&QueueSettings {
+                max_length_bytes: Some(2 * large),
+                ..QueueSettings::default()
+            }),
+            0,
+        );
         let entries = [1, 1, 1, 1_000, 1_000, 1_000].map(|len| BlockEntry {
             at: 0,
             len,

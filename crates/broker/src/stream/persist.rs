@@ -37,7 +37,7 @@ impl Stream {
                 let what = format!("queue store {store}");
                 OpenError::Unreadable { what }
             })?,
-            None => StreamState::default(),
+            None => StreamState::new(self.initial_offset),
         };
         let read_blocks = || -> Result<Vec<StoredBlock>, StorageError> {
             let items = storage.segments().recover(store)?;

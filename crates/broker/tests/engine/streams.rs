@@ -109,6 +109,48 @@ async fn offsets_survive_journal_flushes_and_restarts_and_a_check_counts_each_me
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_counts_from_its_initial_offset_also_after_restarts() {
+    const START: u64 = 1 << 40;
+    let dir = tempfile::tempdir().unwrap();
+    let initial = [("x-stream-initial-offset", Value::I64(1 << 40))];
+    for (from, end) in [
+        (START, START),
+        (START, START + 700),
+        (START + 700, START + 1_400),
+    ] {
+        let broker = open_with(small_files(dir.path())).await;
+        declare(&broker, &initial).await;
+        let found = view(&broker);
+        assert_eq!((found.first_offset, found.next_offset), (START, from));
+
+        let mut client = Client::connect(&broker);
+        consume(
+            &mut client,
+            "c",
+            1,
+            &[("x-stream-offset", Value::from("first"))],
+        )
+        .await;
+        publish(&broker, from..end).await;
+        assert_holds(&broker, START..end).await;
+        if end > START {
+            assert_eq!(received(&client, 1).await, [START]);
+        }
+        let id = id_of(&broker, "s");
+        let record = broker.metadata().queue_by_id(id).unwrap().clone();
+        let balance = broker.queue_view(&record).unwrap().balance;
+        assert_eq!(
+            (balance.entered, balance.present),
+            (end - START, end - START)
+        );
+        broker.shutdown().await.unwrap();
+    }
+    let report = broker::check_data(dir.path(), None).unwrap();
+    assert!(report.is_intact(), "{report:?}");
+    assert_eq!(report.queues[0].messages, 1_400);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crash_between_the_blocks_and_their_checkpoint_changes_no_offset() {
     let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let write_out = async |broker: &Broker| {

@@ -32,6 +32,7 @@ pub(super) fn quorum_record(settings: QueueSettings) -> QueueRecord {
         exclusive_owner: None,
         declared_by: None,
         paused_until_ms: None,
+        initial_offset: 0,
         is_default_dead_letter_queue: false,
         auto_delete: false,
         arguments: Default::default(),

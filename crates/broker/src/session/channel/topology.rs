@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use amqp::Table;
+use broker_core::arguments::take_name_prefix;
 use broker_core::exchange::ExchangeKind;
 use broker_core::metadata::{
     ConnectionId, Destination, EVENT_EXCHANGE, MetadataChange, MetadataOutcome, QueueDeclaration,
@@ -345,14 +346,15 @@ impl Channel {
             return self.declare_ok(&record).await;
         }
         let server_named = declare.queue.as_str().is_empty();
+        let mut arguments = declare.arguments;
         let queue = if server_named {
-            generated_name::queue()
+            generated_name::queue(&take_name_prefix(&mut arguments, &self.vhost())?)
         } else {
             declare.queue
         };
         let create = Operation::QueueDeclare {
             queue: queue.as_str(),
-            arguments: &declare.arguments,
+            arguments: &arguments,
         };
         let creation_refusal = self
             .access
@@ -365,7 +367,7 @@ impl Channel {
             durable: declare.durable,
             exclusive: declare.exclusive,
             auto_delete: declare.auto_delete,
-            arguments: declare.arguments,
+            arguments,
             connection: self.connection(),
             user: Some(self.state.connection.options.user.clone()),
             node: Default::default(),
