@@ -137,12 +137,12 @@ fn by_default_a_late_ack_closes_the_channel_with_406() {
 
 // The broker reports its own product name unless `node.product` is set.
 #[test]
-fn the_product_is_sluicemq_and_the_version_is_rabbitmq_4_3() {
+fn the_product_is_sluicemq_and_the_version_is_rabbitmq_4_4() {
     own_broker(|| {
         let properties = broker().connect().server_properties();
         let text = |key| properties.get(key).and_then(Value::as_text);
         assert_eq!(text("product"), Some("SluiceMQ"));
-        assert_eq!(text("version"), Some("4.3.6"));
+        assert_eq!(text("version"), Some("4.4.0"));
         assert!(text("sluicemq_version").is_some(), "{properties:?}");
     });
 }

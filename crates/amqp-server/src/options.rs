@@ -144,7 +144,7 @@ impl Default for ServerIdentity {
             information: "Licensed under the Apache License 2.0".into(),
             platform: "Rust".into(),
             product: "SluiceMQ".into(),
-            version: "4.3.6".into(),
+            version: "4.4.0".into(),
             sluicemq_version: env!("CARGO_PKG_VERSION").into(),
         }
     }

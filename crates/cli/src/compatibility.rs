@@ -1,7 +1,7 @@
 //! The release and the plugins of RabbitMQ that SluiceMQ is compatible with.
 
 /// The RabbitMQ version whose tools are emulated.
-pub(crate) const RABBITMQ_VERSION: &str = "4.3.6";
+pub(crate) const RABBITMQ_VERSION: &str = "4.4.0";
 
 /// The plugins whose function is built in.
 pub(crate) const BUILT_IN_PLUGINS: [&str; 22] = [

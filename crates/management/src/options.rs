@@ -86,7 +86,7 @@ pub struct SingleSignOn {
 }
 
 /// The RabbitMQ release whose HTTP API this crate implements.
-const RABBITMQ_VERSION: &str = "4.3.6";
+const RABBITMQ_VERSION: &str = "4.4.0";
 
 /// The default connection limit per HTTP listener. Each connection costs a socket and some tens of
 /// KiB.

@@ -94,7 +94,7 @@ fn nodes_are_printed_as_json() {
     let cluster = printed("cluster_status --formatter json");
     assert_eq!(cluster["running_nodes"], serde_json::json!(["rabbit@test"]));
     let version = &cluster["versions"]["rabbit@test"]["rabbitmq_version"];
-    assert_eq!(version, "4.3.6");
+    assert_eq!(version, "4.4.0");
 }
 
 #[test]

@@ -30,7 +30,7 @@ const COMPATIBILITY_ONLY: &str = "Listed for compatibility with RabbitMQ; has no
 
 /// The name and description of each flag, and whether it is required.
 // rabbitmq: feature flags that clients ask for
-const FLAGS: [(&str, &str, bool); 33] = [
+const FLAGS: [(&str, &str, bool); 34] = [
     (
         "classic_queue_type_delivery_support",
         "Classic queues deliver through the queue type",
@@ -105,6 +105,7 @@ const FLAGS: [(&str, &str, bool); 33] = [
     ("rabbitmq_4.1.0", "Compatibility with RabbitMQ 4.1", true),
     ("rabbitmq_4.2.0", "Compatibility with RabbitMQ 4.2", true),
     ("rabbitmq_4.3.0", "Compatibility with RabbitMQ 4.3", false),
+    ("rabbitmq_4.4.0", "Compatibility with RabbitMQ 4.4", false),
 ];
 
 fn flag((name, desc, is_required): (&str, &str, bool)) -> FeatureFlag {

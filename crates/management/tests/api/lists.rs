@@ -69,7 +69,7 @@ async fn the_overview_and_the_nodes_have_what_tools_decode() {
     let server = TestServer::start().await;
     let admin = server.admin();
     let overview = admin.get_json("/api/overview").await;
-    assert_eq!(overview["rabbitmq_version"], "4.3.6");
+    assert_eq!(overview["rabbitmq_version"], "4.4.0");
     assert_eq!(overview["object_totals"]["exchanges"], 7);
     assert_eq!(overview["queue_totals"], json!({}));
     assert_eq!(overview["listeners"][0]["protocol"], "amqp");

@@ -65,7 +65,7 @@ mod tests {
     fn the_plan_names_the_settings_that_differ_from_the_old_broker() {
         let defaults = json!(settings::Settings::default());
         let found = differences(&defaults, None);
-        assert_eq!(found.len(), 5);
+        assert_eq!(found.len(), 6);
         let reason = found[0].reason.as_deref().unwrap_or_default();
         assert!(reason.contains("set compatibility.rabbitmq"), "{reason}");
         assert!(differences(&defaults, Some(&defaults)).is_empty());

@@ -33,8 +33,8 @@ const MIRRORED: &str = "it is mirrored, and would be on one node here; to keep i
 const EXPIRATION: &str = "a message's own time to live starts again when it is moved, because the \
                           old broker does not tell how much of it is left";
 
-/// The settings of classic and quorum queues whose arguments RabbitMQ 4.3 obeys.
-const RABBITMQ_ARGUMENTS: [&str; 16] = [
+/// The settings whose arguments RabbitMQ 4.4 obeys.
+const RABBITMQ_ARGUMENTS: [&str; 18] = [
     "consumer-disconnected-timeout",
     "consumer-timeout",
     "dead-letter-exchange",
@@ -45,12 +45,14 @@ const RABBITMQ_ARGUMENTS: [&str; 16] = [
     "max-length",
     "max-length-bytes",
     "max-priority",
+    "member-placement-tag",
     "message-ttl",
     "overflow",
     "queue-leader-locator",
     "queue-type",
     "quorum-initial-group-size",
     "single-active-consumer",
+    "stream-initial-offset",
 ];
 /// Those that it obeys only in quorum queues, while classic queues have them here too.
 const RABBITMQ_QUORUM_ARGUMENTS: [&str; 3] = [
@@ -267,6 +269,7 @@ mod tests {
         for argument in [
             "x-max-length",
             "x-delayed-retry-min",
+            "x-member-placement-tag",
             "x-queue-mode",
             "x-own",
         ] {
