@@ -35,6 +35,7 @@ mod option_check;
 mod option_table;
 pub(crate) mod overview;
 mod parameters;
+mod password_hashes;
 mod permissions;
 mod policies;
 mod policy_files;
@@ -104,6 +105,7 @@ fn all() -> RouteTable {
         .merge(reload::paths())
         .merge(scrub::paths())
         .merge(logins::paths().with_secrets())
+        .merge(password_hashes::paths().with_secrets())
         .merge(login_test::paths().with_secrets())
         .merge(auth_cache::paths())
         .merge(single_sign_on::paths().with_secrets())

@@ -30,6 +30,7 @@ use crate::metadata::{
     has_changed_default, is_standard_exchange,
 };
 use crate::names::{UserName, VhostName};
+use crate::password_format::{HashingAlgorithm, why_uncheckable};
 use crate::policy::{Policy, PolicyForm, PolicyOrigin, PolicyScope};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, ResourceKind, Result};
@@ -38,10 +39,10 @@ use crate::settings::QueueKind;
 use crate::value_checks::table_of;
 
 /// The hashing algorithm of a user that names none.
-const HASHING_ALGORITHM_DEFAULT: &str = "rabbit_password_hashing_sha256";
+const HASHING_ALGORITHM_DEFAULT: &str = HashingAlgorithm::Sha256.name();
 /// The algorithm assumed instead in files from releases before `SHA256_SINCE_RELEASE`.
 // rabbitmq: before 3.6.0
-const HASHING_ALGORITHM_OLD: &str = "rabbit_password_hashing_md5";
+const HASHING_ALGORITHM_OLD: &str = HashingAlgorithm::Md5.name();
 const SHA256_SINCE_RELEASE: (u32, u32) = (3, 6);
 
 /// Returns whether the name is reserved for predeclared and server-named objects. An import does
@@ -323,10 +324,15 @@ impl<'a> ImportPlanner<'a> {
         for definition in users {
             let user = UserName::new(&definition.name);
             let algorithm = definition.hashing_algorithm.as_deref();
+            let algorithm = algorithm.unwrap_or(algorithm_default);
+            if let Some(why) = why_uncheckable(&definition.password_hash, algorithm) {
+                self.report
+                    .warn(ImportedObject::new("user", None, &user), why);
+            }
             self.changes.push(MetadataChange::PutUser {
                 user: user.clone(),
                 password_hash: definition.password_hash.clone(),
-                hashing_algorithm: algorithm.unwrap_or(algorithm_default).into(),
+                hashing_algorithm: algorithm.into(),
                 tags: definition.tags.as_ref().map(parse_tags).unwrap_or_default(),
             });
             if let Some(limits) = &definition.limits {

@@ -85,6 +85,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/auth/attempts/{node}", "GET DELETE", Monitoring, NoVhost),
     ("/auth/attempts/{node}/source", "GET DELETE", Monitoring, NoVhost),
     ("/auth/cache", "DELETE", Administrator, NoVhost),
+    ("/auth/hash_password", "POST", Administrator, NoVhost),
     ("/auth/hash_password/{password}", "GET", Administrator, NoVhost),
     ("/auth/operator-key-file", "GET", Anyone, NoVhost),
     ("/auth/test", "POST", Administrator, NoVhost),

@@ -1,7 +1,6 @@
-//! Routes for logins, authentication attempts and password hashing, and for the effective
-//! configuration and statistics resets.
+//! Routes for logins and authentication attempts, and for the effective configuration and
+//! statistics resets.
 
-use auth::{HashedPassword, HashingAlgorithm};
 use axum::Json;
 use axum::extract::{ConnectInfo, Query, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
@@ -31,7 +30,6 @@ pub(super) fn paths() -> RouteTable {
             "/auth/attempts/{node}/source",
             get(attempts_by_source).delete(reset),
         )
-        .route("/auth/hash_password/{password}", get(hash_password))
         .route(
             KEY_FILE_ROUTE,
             get(operator_key_file).returns::<KeyFileLocation>(),
@@ -112,11 +110,6 @@ async fn reset_node_statistics(
     check_node(&api, &node)?;
     api.statistics().lock().reset();
     Ok(StatusCode::NO_CONTENT)
-}
-
-async fn hash_password(Path(password): Path<String>) -> Json<Value> {
-    let hash = HashedPassword::new(HashingAlgorithm::default(), password.as_bytes());
-    Json(json!({"ok": hash.to_string()}))
 }
 
 /// Handles the login form, and returns the token for later requests.

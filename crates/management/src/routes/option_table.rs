@@ -79,6 +79,7 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/auth/attempts/{node}", "DELETE", RABBITMQ),
     ("/auth/attempts/{node}/source", "DELETE", RABBITMQ),
     ("/auth/cache", "DELETE", NONE),
+    ("/auth/hash_password", "POST", RABBITMQ),
     ("/auth/test", "POST", CHANGES_NOTHING),
     ("/backup", "POST", strict(&[SKIP_UNREACHABLE], &[])),
     ("/bindings/{vhost}/e/{source}/{kind}/{destination}", "POST", RABBITMQ),

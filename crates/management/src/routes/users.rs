@@ -13,6 +13,7 @@ use management_api::User;
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::http::json_body::{Body, LargeBody, decode_base64};
 use crate::http::list::ListQuery;
@@ -73,7 +74,9 @@ async fn put(Path(user): Path<String>, State(api): State<Api>, body: Body) -> Re
     if is_protected(&api, &user) {
         return Err(protected());
     }
-    let (password_hash, hashing_algorithm) = credentials(&body)?;
+    // The body can ask for a hash that is slow on purpose.
+    let hashed = run_blocking(move || Ok((credentials(&body)?, body)));
+    let ((password_hash, hashing_algorithm), body) = hashed.await?;
     let outcome = api
         .apply(MetadataChange::PutUser {
             user: user.clone(),

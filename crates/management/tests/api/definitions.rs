@@ -213,6 +213,50 @@ async fn users_of_every_hashing_algorithm_log_in_and_leave_as_they_came() {
 }
 
 #[tokio::test]
+async fn a_hash_that_cannot_be_checked_is_reported_by_an_import_and_its_preview() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let (_, pbkdf2, hash) = THEIRS[0];
+    let body = json!({"users": [
+        {"name": "plugin", "password_hash": hash, "hashing_algorithm": "bcrypt", "tags": ""},
+        {"name": "short", "password_hash": "AAAA", "hashing_algorithm": pbkdf2, "tags": ""},
+        {"name": "good", "password_hash": hash, "hashing_algorithm": pbkdf2, "tags": ""},
+        {"name": "certificate", "password_hash": "", "hashing_algorithm": "bcrypt", "tags": ""},
+    ]});
+    for path in ["/api/import-plan", "/api/definitions"] {
+        let answer = admin.post_json(path, body.clone()).await;
+        let report = answer.get("report").unwrap_or(&answer);
+        let warnings = report["warnings"].as_array().expect("a list");
+        let names = Vec::from_iter(warnings.iter().map(|warning| warning["name"].as_str()));
+        assert_eq!(names, [Some("plugin"), Some("short")], "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_password_is_hashed_from_a_body_or_with_the_algorithm_of_its_user() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let path = "/api/auth/hash_password";
+    let hashed = admin.post_json(path, json!({"password": "a/b"})).await;
+    for body in [json!({}), json!({"password": 5})] {
+        admin.expect_post(400, path, body).await;
+    }
+    for (name, mut body) in [
+        ("hashed", json!({"password_hash": hashed["ok"]})),
+        (
+            "slow",
+            json!({"password": "a/b", "hashing_algorithm": THEIRS[0].1}),
+        ),
+    ] {
+        body["tags"] = json!("management");
+        admin.create(&format!("/api/users/{name}"), body).await;
+        let user = server.user(name, "a/b");
+        user.get("/api/whoami").await.expect_status(200);
+        user.expect_post(401, path, json!({"password": "x"})).await;
+    }
+}
+
+#[tokio::test]
 async fn an_import_records_its_user_and_is_not_stopped_by_that_users_queue_limit() {
     let server = TestServer::start().await;
     let ann = server.add_user("ann", "administrator").await;

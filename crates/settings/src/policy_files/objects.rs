@@ -1,7 +1,5 @@
 //! Reads what `version: 2` adds to a policy file: users, vhosts with their contents, and consents.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use broker_core::consequences::{Cause, LOSS_CAUSES, Limit, Loss};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::definitions::{
@@ -13,6 +11,7 @@ use broker_core::desired_state::DesiredObjects;
 use broker_core::exchange::ExchangeKind;
 use broker_core::metadata::{BYTE_LIMITS, BindingId, FileObject, USER_LIMITS, VHOST_LIMITS};
 use broker_core::names::NAME_BYTES_MAX;
+use broker_core::password_format::{HashingAlgorithm, why_uncheckable};
 use broker_core::permission::intended_tag;
 use broker_core::policy_value::PolicyValue;
 use broker_core::refusal::ResourceKind;
@@ -82,21 +81,18 @@ pub(super) const BINDING_KEYS: [&str; 5] =
 /// An entry of `accept_loss` may also have a key of `LOSS_CAUSES`.
 pub(super) const LOSS_KEYS: [&str; 5] = ["vhost", "queue", "exchange", "delete", "drop_waiting"];
 
-// rabbitmq docs: passwords
-pub(super) const HASHING_ALGORITHMS: [&str; 3] = [
-    "rabbit_password_hashing_sha256",
-    "rabbit_password_hashing_sha512",
-    "rabbit_password_hashing_md5",
-];
+pub(super) const HASHING_ALGORITHMS: [&str; 4] = {
+    let [first, second, third, fourth] = HashingAlgorithm::ALL;
+    [first.name(), second.name(), third.name(), fourth.name()]
+};
 
-/// Returns whether a hash is the Base64 of a salt of four bytes and a digest of this algorithm.
+/// Returns whether a hash is empty, or one of this algorithm.
 pub(super) fn is_password_hash(hash: &str, algorithm: Option<&str>) -> bool {
-    let position = HASHING_ALGORITHMS
-        .iter()
-        .position(|own| Some(*own) == algorithm);
-    let digest_bytes = [32, 64, 16][position.unwrap_or(0)];
-    let decoded = BASE64.decode(String::from_iter(hash.split_ascii_whitespace()));
-    hash.is_empty() || decoded.is_ok_and(|own| own.len() == 4 + digest_bytes)
+    why_uncheckable(
+        hash,
+        algorithm.unwrap_or(HashingAlgorithm::default().name()),
+    )
+    .is_none()
 }
 
 /// The durations of links, each with the milliseconds of the unit in which it is stored.
