@@ -61,6 +61,18 @@ impl CommandContext {
         })
     }
 
+    /// Returns a context that selects this virtual host or none, whatever the options say.
+    pub(crate) fn with_vhost(&self, vhost: Option<&str>) -> Self {
+        let (mut global_options, mut context) = (self.global_options.clone(), self.context.clone());
+        global_options.vhost = vhost.map(str::to_owned);
+        context.vhost = None;
+        Self {
+            global_options,
+            context,
+            client: OnceCell::new(),
+        }
+    }
+
     pub(crate) fn client(&self) -> Result<&Client> {
         if let Some(client) = self.client.get() {
             return Ok(client);
@@ -200,7 +212,7 @@ impl CommandContext {
     }
 
     /// Returns the URL that an option, the environment or the saved context names.
-    fn named_url(&self) -> Option<String> {
+    pub(crate) fn named_url(&self) -> Option<String> {
         let of_context = self.saved_url();
         first([self.url_option(), environment("SLUICECTL_URL"), of_context])
     }

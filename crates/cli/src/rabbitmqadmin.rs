@@ -1,32 +1,74 @@
-//! The global flags, environment variables and configuration file of `rabbitmqadmin` version 2.
+//! Emulates `rabbitmqadmin`, in versions 1 and 2.
 //!
-//! They become sluicectl's own global options. A flag overrides the environment, which overrides
-//! the file.
+//! Its global flags, environment variables and configuration file become sluicectl's own global
+//! options. A flag overrides the environment, which overrides the file. [`table`] has a row for each
+//! command. A line that fits no row is read with the grammar of `sluicectl`.
 
 mod address;
+mod checks;
+mod command_line;
 mod config_file;
+mod forward;
+mod help;
+mod lists;
+mod objects;
+mod policies;
 mod settings;
+mod table;
 mod version_1;
 
 use std::path::PathBuf;
 
-use clap::ValueEnum;
+use clap::error::ErrorKind;
+use clap::{Parser, ValueEnum};
 
 use crate::aliases::{verb_first, verb_index};
 use crate::arguments::GlobalOptions;
+use crate::command_context::CommandContext;
 use crate::failure::{Failure, Result};
 use crate::native;
 use crate::output::TableStyle;
 
+use self::command_line::CommandLine;
 use self::settings::{Setting, Settings};
 
 /// Runs a command; the first word is the program's name.
 pub(crate) fn run(words: Vec<String>) -> Result<()> {
     let (flags, rest) = take_flags(words)?;
-    let mut arguments = native::parse(admin_command(rest));
+    if let Some(text) = help::requested(&rest) {
+        crate::terminal::print(&text);
+        return Ok(());
+    }
+    let parsed = table::find(&rest).map(|(command, name)| CommandLine::parse(command, name, &rest));
+    let refusal = match parsed {
+        Some(Ok(line)) => return run_command(flags, line),
+        Some(Err(refusal)) => Some(refusal),
+        None => None,
+    };
+    let unknown = help::unknown_command(&rest);
+    let words = admin_command(rest);
+    let mut arguments = match native::Arguments::try_parse_from(&words) {
+        Ok(arguments) => arguments,
+        Err(error) => {
+            let unknown = unknown.filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
+            match refusal.or(unknown) {
+                Some(refusal) => return Err(refusal),
+                None => native::parse(words),
+            }
+        }
+    };
     let settings = merge(flags, &arguments.global)?;
     apply(&settings, &mut arguments.global)?;
     native::execute(arguments)
+}
+
+fn run_command(flags: Settings, mut line: CommandLine) -> Result<()> {
+    let mut global = line.take_global_options();
+    let settings = merge(flags, &global)?;
+    apply(&settings, &mut global)?;
+    line.is_quiet = settings.has(Setting::Quiet);
+    line.is_non_interactive = settings.has(Setting::NonInteractive);
+    (line.command.handler)(&CommandContext::new(global)?, &line)
 }
 
 /// Separates the global flags from the rest of the command line.
@@ -75,6 +117,7 @@ fn split_flag(word: &str) -> (&str, Option<&str>) {
 /// Returns true if the command that `before` names has a flag of its own with this name.
 fn belongs_to_command(flag: &str, before: &[String]) -> bool {
     match flag {
+        _ if command_line::is_of_command(flag, before) => true,
         "-c" | "-k" => verb_index(before).is_some(),
         "-p" | "--password" => declares_user(before),
         _ => false,
@@ -212,8 +255,6 @@ mod tests {
         assert_eq!(rest, "x declare binding --source=x --routing-key=a=b");
         let (_, rest) = split("x declare user name=bob password=pw");
         assert_eq!(rest, "x declare user --name=bob --secret=pw");
-        let (_, rest) = split("x declare vhost_limit value=-1 vhost=v name=max-queues");
-        assert_eq!(rest, "x declare vhost_limit --vhost=v -- max-queues -1");
         let (_, rest) = split("x declare queue name=q --arg x-expires=5");
         assert_eq!(rest, "x declare queue --name=q --arg x-expires=5");
     }

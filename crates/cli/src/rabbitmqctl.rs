@@ -11,6 +11,7 @@ mod cluster_status;
 mod command_line;
 mod eval;
 pub(crate) mod help;
+pub(crate) mod import;
 mod limits;
 mod links;
 mod listeners;
@@ -23,13 +24,14 @@ mod policies;
 mod replicas;
 mod rows;
 mod status;
+mod stop;
 mod table;
+mod target;
 mod users;
 mod vhosts;
 mod wait;
 
 use crate::aliases::verb_index;
-use crate::command_context::CommandContext;
 use crate::compatibility::RABBITMQ_VERSION;
 use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 
@@ -62,7 +64,7 @@ pub(crate) fn run(words: Vec<String>) -> Result<()> {
             let command = table::find(verb).ok_or_else(|| unknown_command(verb))?;
             let handler = command.handler.ok_or_else(|| unknown_command(verb))?;
             options::check(&command_line, command.options, command.usage)?;
-            let context = CommandContext::new(command_line.global_options()?)?;
+            let context = target::context(&command_line, command.scope)?;
             options::check_node(&context, &command_line, command.scope)?;
             handler(&context, &command_line).map_err(with_rabbitmq_exit_code)
         }

@@ -1,5 +1,5 @@
-//! Translates the commands of `rabbitmqadmin` version 1, such as `declare queue name=orders`, to
-//! the grammar of `sluicectl`.
+//! Translates the commands of `rabbitmqadmin` version 1 that version 2 lacks, such as
+//! `get queue=orders`, to the grammar of `sluicectl`.
 
 use crate::aliases::verb_index;
 
@@ -36,7 +36,7 @@ pub(crate) fn translate(mut words: Vec<String>) -> Vec<String> {
         ("list", _) if !kind.starts_with('-') => name_columns(&mut words, at + 2),
         _ => {}
     }
-    translate_pairs(words, &verb, &kind)
+    translate_pairs(words)
 }
 
 /// Turns the words from `first` up to the next option or pair into `--columns`.
@@ -49,52 +49,25 @@ fn name_columns(words: &mut [String], first: usize) {
     }
 }
 
-fn translate_pairs(words: Vec<String>, verb: &str, kind: &str) -> Vec<String> {
-    let keys = positional_keys(verb, kind);
-    let mut positional: Vec<Option<String>> = vec![None; keys.len()];
+fn translate_pairs(words: Vec<String>) -> Vec<String> {
     let mut translated: Vec<String> = Vec::new();
-    let mut has_pairs = false;
     for word in words {
         let previous = translated.last().map_or("", String::as_str);
         let is_value = OPTIONS_WITH_FREE_TEXT.contains(&previous);
-        let Some((key, value)) = split_pair(&word).filter(|_| !is_value) else {
-            translated.push(word);
-            continue;
-        };
-        has_pairs = true;
-        match keys.iter().position(|known| *known == key) {
-            Some(place) => positional[place] = Some(value.to_owned()),
-            None => translated.extend(option(key, value)),
+        match split_pair(&word).filter(|_| !is_value) {
+            Some((key, value)) => translated.extend(option(key, value)),
+            None => translated.push(word),
         }
-    }
-    // Version 1 leaves the default to the broker, while that of `sluicectl` is `queues`.
-    let names_target = translated.iter().any(|word| word.starts_with("--apply-to"));
-    if has_pairs && (verb, kind) == ("declare", "policy") && !names_target {
-        translated.push("--apply-to=all".to_owned());
-    }
-    if positional.iter().any(Option::is_some) {
-        translated.push("--".to_owned());
-        translated.extend(positional.into_iter().flatten());
     }
     translated
 }
 
-fn split_pair(word: &str) -> Option<(&str, &str)> {
+/// Splits a word of the form `key=value`.
+pub(super) fn split_pair(word: &str) -> Option<(&str, &str)> {
     word.split_once('=').filter(|(key, _)| {
         let is_letter = |c: char| c.is_ascii_lowercase() || matches!(c, '_' | '-');
         key.starts_with(|c: char| c.is_ascii_lowercase()) && key.chars().all(is_letter)
     })
-}
-
-/// Returns the keys whose values `sluicectl` takes as positional arguments, in its order.
-fn positional_keys(verb: &str, kind: &str) -> &'static [&'static str] {
-    match (verb, kind) {
-        ("declare" | "delete", "permission") => &["user"],
-        ("declare" | "delete", "parameter") => &["component", "name", "value"],
-        ("declare" | "delete", "vhost_limit") => &["name", "value"],
-        ("close", "connection") => &["name"],
-        _ => &[],
-    }
 }
 
 /// Returns the option for a pair, or `None` if the pair asks for what happens without one. The value

@@ -8,7 +8,7 @@ use crate::arguments::GlobalOptions;
 use crate::failure::{EX_USAGE, Failure, Result};
 
 /// Options that take no value.
-const FLAGS: [&str; 28] = [
+const FLAGS: [&str; 31] = [
     "quiet",
     "silent",
     "no-table-headers",
@@ -37,6 +37,9 @@ const FLAGS: [&str; 28] = [
     "experimental",
     "force",
     "accept-loss",
+    "idempotent",
+    "wait",
+    "no-wait",
 ];
 
 /// Short options with their long names.

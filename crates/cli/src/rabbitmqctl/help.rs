@@ -15,6 +15,7 @@ Common options:
   -u, --user USER          User to log in as [env: SLUICECTL_USER]
       --password PASSWORD  Password to log in with [env: SLUICECTL_PASSWORD]
       --context NAME       Saved context to use [env: SLUICECTL_CONTEXT]
+  -n, --node NAME@HOST     Node to use; without a URL, its HTTP API is at HOST:15672
   -t, --timeout SECONDS    Seconds to wait for a response
       --formatter FORMAT   Format of lists: table, pretty_table, json, json_stream or csv
   -q, --quiet              Do not print informational messages

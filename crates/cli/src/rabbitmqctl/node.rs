@@ -98,16 +98,14 @@ pub(super) fn report(context: &CommandContext, command_line: &CommandLine) -> Re
     Ok(())
 }
 
-/// Refuses the start, stop and reset commands. The process supervisor starts, stops and monitors
-/// the broker.
+/// Refuses the commands that stop, reset and start the broker inside a running process.
 pub(super) fn refuse_lifecycle_command(
     _: &CommandContext,
     command_line: &CommandLine,
 ) -> Result<()> {
     Err(
-        unsupported(command_line, "the broker starts and stops with its process").next_step(
-            "stop it with SIGTERM (systemctl stop, docker stop) and start it with sluicemq",
-        ),
+        unsupported(command_line, "the broker starts and stops with its process")
+            .next_step("stop it with rabbitmqctl stop or SIGTERM, and start it with sluicemq"),
     )
 }
 

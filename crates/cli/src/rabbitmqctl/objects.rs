@@ -136,7 +136,7 @@ pub(super) fn import_definitions(
     command_line.banner(&format!(
         "Importing definitions in JSON from a file at \"{file}\" ..."
     ));
-    definitions::import(context, file)?;
+    super::import::import(context, file, context.explicit_vhost())?;
     command_line.banner("Successfully started definition import. This process is asynchronous and can take some time.");
     Ok(())
 }

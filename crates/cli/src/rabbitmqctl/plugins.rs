@@ -43,22 +43,52 @@ pub(crate) fn run(words: &[String]) -> Result<()> {
     Ok(())
 }
 
+/// The options without a value. Every built-in plugin is active, whether or not the node runs, so
+/// `--enabled` selects all of them, and `--online` and `--offline` lead to the same result.
+const FLAGS: &str = "-h --help -q --quiet -s --silent -m --minimal -E --explicitly-enabled -e \
+                     --enabled --implicitly-enabled --online --offline --all -l --longnames";
+
+/// The options that say how to reach a node. They have a value. Every node has the same plugins.
+const NODE_OPTIONS: [&str; 5] = ["-n", "--node", "-t", "--timeout", "--erlang-cookie"];
+
+/// Separates the flags of a command line from its other words.
+fn parse(words: &[String]) -> Result<(Vec<&str>, Vec<&str>)> {
+    let (mut flags, mut plain) = (Vec::new(), Vec::new());
+    let mut rest = words.iter().skip(1).map(String::as_str);
+    while let Some(word) = rest.next() {
+        let option = word.split('=').next().unwrap_or_default();
+        if !word.starts_with('-') {
+            plain.push(word);
+        } else if FLAGS.split(' ').any(|flag| flag == word) {
+            flags.push(word);
+        } else if !NODE_OPTIONS.contains(&option) {
+            let what = format!("rabbitmq-plugins does not support {option}");
+            return Err(Failure::new(EX_USAGE, what).next_step("rabbitmq-plugins help"));
+        } else if option == word && rest.next().is_none() {
+            return Err(Failure::new(
+                EX_USAGE,
+                format!("option {word} needs a value"),
+            ));
+        }
+    }
+    Ok((flags, plain))
+}
+
 fn execute(words: &[String], file: &Path) -> Result<String> {
-    let options = words.iter().skip(1).filter(|word| word.starts_with('-'));
-    let is_set = |names: [&str; 2]| {
-        options
-            .clone()
-            .any(|option| names.contains(&option.as_str()))
-    };
-    let mut plain = words.iter().skip(1).filter(|word| !word.starts_with('-'));
-    let verb = plain.next().map_or("help", String::as_str);
+    let (flags, plain) = parse(words)?;
+    let is_set = |names: [&str; 2]| flags.iter().any(|flag| names.contains(flag));
+    let mut plain = plain.into_iter();
+    let verb = plain.next().unwrap_or("help");
     let verb = if is_set(["-h", "--help"]) {
         "help"
     } else {
         verb
     };
-    let named: Vec<&str> = plain.map(String::as_str).collect();
-    let quiet = is_set(["-q", "--quiet"]);
+    let mut named: Vec<&str> = plain.collect();
+    if flags.contains(&"--all") && matches!(verb, "enable" | "disable") {
+        named.extend(BUILT_IN_PLUGINS);
+    }
+    let quiet = is_set(["-q", "--quiet"]) || is_set(["-s", "--silent"]);
     match verb {
         "list" => {
             let enabled = read_enabled(file);
@@ -205,6 +235,16 @@ mod tests {
         );
         let stays = output_of("p disable rabbitmq_management").unwrap();
         assert!(stays.contains("built in"), "{stays}");
+    }
+
+    #[test]
+    fn a_node_may_be_named_and_other_options_are_refused() {
+        let enabled = output_of("p -n rabbit@mq --timeout=5 enable rabbitmq_shovel").unwrap();
+        assert_eq!(enabled, "Plugin rabbitmq_shovel is enabled\n");
+        let all = output_of("p enable --all").unwrap();
+        assert_eq!(all.lines().count(), BUILT_IN_PLUGINS.len());
+        let refused = output_of("p list --formatter json").unwrap_err();
+        assert!(refused.contains("support --formatter"), "{refused}");
     }
 
     #[test]

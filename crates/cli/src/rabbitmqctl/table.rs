@@ -8,7 +8,7 @@ use super::options::Scope::{self, ChangesNode, ReadsNode};
 use super::policies::{OPERATOR, POLICY};
 use super::{
     alarm_limits, checks, cluster_status, eval, links, lists, node, objects, policies, replicas,
-    status, users, vhosts, wait,
+    status, stop, users, vhosts, wait,
 };
 
 /// The function that implements a command.
@@ -157,6 +157,9 @@ pub(super) const TOPICS: &[(&str, &[Command])] = &[
             "List users and their tags."),
         command("set_permissions", users::set_permissions, "[-p VHOST] USER CONFIGURE WRITE READ",
             "Set a user's permissions, as three regular expressions."),
+        command("set_permissions_globally", users::set_permissions_globally,
+            "USER CONFIGURE WRITE READ",
+            "Set a user's permissions in every virtual host that exists."),
         command("clear_permissions", users::clear_permissions, "[-p VHOST] USER",
             "Revoke a user's permissions in a virtual host."),
         command("list_permissions", users::list_permissions, "[-p VHOST]",
@@ -365,6 +368,14 @@ pub(super) const TOPICS: &[(&str, &[Command])] = &[
         command("await_online_quorum_plus_one", checks::await_online_quorum_plus_one, "",
             "Wait until the node can stop without any queue losing its quorum.")
             .scope(ReadsNode),
+        command("stop", stop::stop, "[--idempotent] [PID_FILE]",
+            "Stop the node on this machine, and wait until it has stopped. PID_FILE is not read.")
+            .options(&["idempotent"])
+            .scope(ChangesNode),
+        command("shutdown", stop::shutdown, "[--wait|--no-wait]",
+            "Stop the node on this machine and, by default, wait until it has stopped.")
+            .options(&["wait", "no-wait"])
+            .scope(ChangesNode),
         command("drain", node::run_node_action, "",
             "Put the node into maintenance mode, in which it serves no clients.")
             .scope(ChangesNode),
@@ -422,12 +433,8 @@ pub(super) const TOPICS: &[(&str, &[Command])] = &[
             "Not supported. Set cluster.node, cluster.nodes and cluster.secret instead."),
         command("set_log_level", node::refuse_set_log_level, "",
             "Not supported. Set log.level in the configuration and send SIGHUP."),
-        command("shutdown", node::refuse_lifecycle_command, "",
-            "Not supported. Stop the broker with SIGTERM."),
-        command("stop", node::refuse_lifecycle_command, "",
-            "Not supported. Stop the broker with SIGTERM."),
         command("stop_app", node::refuse_lifecycle_command, "",
-            "Not supported. Stop the broker with SIGTERM."),
+            "Not supported. Use stop, or drain to keep the process running."),
         command("start_app", node::refuse_lifecycle_command, "",
             "Not supported. Start the broker with sluicemq."),
         command("reset", node::refuse_lifecycle_command, "",

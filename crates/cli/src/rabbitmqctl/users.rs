@@ -202,6 +202,29 @@ pub(super) fn set_permissions(context: &CommandContext, command_line: &CommandLi
     Ok(())
 }
 
+pub(super) fn set_permissions_globally(
+    context: &CommandContext,
+    command_line: &CommandLine,
+) -> Result<()> {
+    let [user, configure, write, read] =
+        command_line.exact_arguments(["username", "conf", "write", "read"])?;
+    if command_line.option("vhost").is_some() {
+        let what = "set_permissions_globally does not support --vhost";
+        return Err(Failure::new(EX_USAGE, what).next_step("set_permissions -p VHOST"));
+    }
+    command_line.banner(&format!(
+        "Setting permissions for user \"{user}\" in all virtual hosts ..."
+    ));
+    let client = context.client()?;
+    existing(client, user)?;
+    let body = json!({"configure": configure, "write": write, "read": read});
+    for vhost in fetch(context, "/api/vhosts")? {
+        let path = api_path(["permissions", string(&vhost, "name"), user]);
+        client.put(&path, &body)?;
+    }
+    Ok(())
+}
+
 pub(super) fn clear_permissions(
     context: &CommandContext,
     command_line: &CommandLine,
