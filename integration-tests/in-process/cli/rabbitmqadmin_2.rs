@@ -340,6 +340,7 @@ fn a_health_check_passes_or_exits_with_69() {
         "local_alarms",
         "cluster_wide_alarms",
         "node_is_quorum_critical",
+        "deprecated_features_in_use",
         "port_listener --port 5672",
         "protocol_listener --protocol amqp",
     ] {
@@ -347,9 +348,7 @@ fn a_health_check_passes_or_exits_with_69() {
         assert_eq!(passed, "health check passed\n");
     }
     assert_eq!(admin(&server, "-q health_check local_alarms").ok(), "");
-    let is_used = !rows(&server, "deprecated_features list_used").is_empty();
-    let check = admin(&server, "health_check deprecated_features_in_use");
-    assert_eq!(check.code, if is_used { 69 } else { 0 }, "{check:?}");
+    assert!(rows(&server, "deprecated_features list_used").is_empty());
     server.set_disk_alarm(true);
     for line in [
         "health_check local_alarms",
