@@ -114,6 +114,11 @@ impl Management {
     pub fn register_listeners(&self, listeners: Vec<ListenerInfo>) {
         self.api.register_listeners(listeners);
     }
+
+    /// Waits until the operator asks the node to stop. This method is cancel safe.
+    pub async fn stop_requested(&self) {
+        self.api.stop_request().cancelled().await;
+    }
 }
 
 /// A bound HTTP listener.

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 
 use tls::TlsAcceptor;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use self::delegations::Delegations;
 use self::memory_budget::MemoryBudget;
@@ -50,6 +51,7 @@ struct Inner {
     started_at_ms: u64,
     statistics: Mutex<Statistics>,
     operator_access: OperatorAccess,
+    stop_request: CancellationToken,
     findings: FindingStore,
     reported_members: Mutex<HashMap<u32, ReportedMembers>>,
     memory: MemoryBudget,
@@ -88,6 +90,7 @@ impl Api {
             authenticator,
             delegations: Delegations::default(),
             operator_access: OperatorAccess::new(&options.data_dir),
+            stop_request: CancellationToken::new(),
             options,
             listeners: OnceLock::new(),
             links: OnceLock::new(),
@@ -118,6 +121,11 @@ impl Api {
 
     pub(crate) fn operator_access(&self) -> &OperatorAccess {
         &self.0.operator_access
+    }
+
+    /// Returns the token that is cancelled once the operator has asked the node to stop.
+    pub(crate) fn stop_request(&self) -> &CancellationToken {
+        &self.0.stop_request
     }
 
     pub(crate) fn findings(&self) -> &FindingStore {

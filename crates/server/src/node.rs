@@ -117,6 +117,7 @@ pub(crate) async fn run(
     };
     reload.set_links(links.clone()).await;
     sockets.management.register_links(links.clone());
+    let api = sockets.management.clone();
     let addresses = sockets.serve(settings, &mut serving);
     addresses.log_amqp_listeners();
     // rabbitmq: Testcontainers and scripts wait for this exact text
@@ -126,7 +127,7 @@ pub(crate) async fn run(
     systemd::ready();
     let target_file = settings.cluster.target_nodes_file.as_deref();
     let cause = tokio::select! {
-        cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals) => cause,
+        cause = run_until_stop(&mut serving, &broker, &mut reload, &mut signals, &api) => cause,
         never = target_nodes::watch(target_file, &broker) => never,
     };
     tracing::info!("stopping");
@@ -463,6 +464,7 @@ async fn run_until_stop(
     broker: &Broker,
     reload: &mut Reloader<'_>,
     signals: &mut Signals,
+    api: &Management,
 ) -> Option<Failure> {
     let mut looks = tokio::time::interval(POLL_INTERVAL);
     let grid = broker.tick_grid();
@@ -472,6 +474,7 @@ async fn run_until_stop(
                 SignalAction::Reload => reload.reload_all().await,
                 SignalAction::Stop => return None,
             },
+            () = api.stop_requested() => return None,
             asked = reload.next_request() => {
                 reload.reload_all().await;
                 // The requester may have disconnected.

@@ -151,7 +151,7 @@ pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
 }
 
 /// Prints an import report. Skipped objects and warnings are printed even with `--quiet`.
-fn print_report(context: &CommandContext, report: &ImportReport) {
+pub(crate) fn print_report(context: &CommandContext, report: &ImportReport) {
     if !context.quiet() {
         for (verb, items) in [("created", &report.created), ("changed", &report.changed)] {
             for item in items {
@@ -210,7 +210,7 @@ pub(super) fn describe(item: &ImportItem) -> String {
     text
 }
 
-pub(super) fn read(file: &str) -> Result<Value> {
+pub(crate) fn read(file: &str) -> Result<Value> {
     let cannot = |error: std::io::Error| {
         Failure::new(EX_DATAERR, format!("cannot read {file}")).why(error.to_string())
     };

@@ -147,12 +147,30 @@ async fn breakdown_of(api: Api, name: &str) -> Result<MemoryBreakdown> {
     report_of(api, name, queries::Memory {}, breakdown).await
 }
 
-/// Drains or revives the node, or suspends or resumes only its listeners.
+/// Stops this node as `SIGTERM` does.
+// rabbitmq: an administrator cannot stop a node, only the holder of its cookie
+fn request_stop(api: &Api, caller: &Caller, name: &str) -> Result<StatusCode> {
+    if !caller.is_operator || name != api.node() {
+        return Err(ApiError::NotAuthorised(
+            "Stopping a node needs its operator key",
+        ));
+    }
+    let action = Action::named("node.stopped", None, api.node());
+    api.broker().audit(action);
+    api.stop_request().cancel();
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Drains, revives or stops the node, or suspends or resumes only its listeners.
 async fn run_action(
+    caller: Caller,
     Path(name): Path<String>,
     State(api): State<Api>,
     body: Body,
 ) -> Result<StatusCode> {
+    if body.get("action").is_some_and(|action| action == "stop") {
+        return request_stop(&api, &caller, &name);
+    }
     if name == api.node() {
         let action = NodeAction::parse(&body.required_text("action")?)?;
         run_local_action(&api, action).await;

@@ -22,7 +22,7 @@ impl NodeAction {
             "suspend_listeners" => Ok(Self::SuspendListeners),
             "resume_listeners" => Ok(Self::ResumeListeners),
             other => Err(ApiError::bad_request(format!(
-                "unknown action '{other}'; expected drain, revive, suspend_listeners or \
+                "unknown action '{other}'; expected drain, revive, stop, suspend_listeners or \
                  resume_listeners"
             ))),
         }
