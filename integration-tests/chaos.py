@@ -95,7 +95,7 @@ class Node:
         ]
         with open(f"{self.data}.log", "a") as log:
             words = [self.program, "--data-dir", self.data, *(f"--set={setting}" for setting in settings)]
-            self.process = subprocess.Popen(words, stderr=log)
+            self.process = subprocess.Popen(words, stdout=log, stderr=log)
 
     def stop(self, how):
         if self.process.poll() is not None:

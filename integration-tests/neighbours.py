@@ -63,7 +63,7 @@ def report(load):
 def started(options):
     with tempfile.TemporaryDirectory() as data:
         ports = [f"--set=listeners.{name}=127.0.0.1:0" for name in ("amqp", "management", "metrics")]
-        process = subprocess.Popen([options.broker, "--data-dir", data, *ports], stderr=subprocess.PIPE, text=True)
+        process = subprocess.Popen([options.broker, "--data-dir", data, *ports], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
         try:
             ready_line = next(line for line in process.stderr if line.startswith("ready"))
             threading.Thread(target=process.stderr.read, daemon=True).start()

@@ -73,7 +73,9 @@ def running_broker(
 
     with (
         log.open("w") as output,
-        subprocess.Popen(command, cwd=directory, env=environment, stderr=output) as process,
+        subprocess.Popen(
+            command, cwd=directory, env=environment, stdout=output, stderr=output
+        ) as process,
     ):
         try:
             wait_until("the broker is ready", lambda: bool(ready_lines() or process.poll()))

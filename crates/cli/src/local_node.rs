@@ -1,7 +1,7 @@
 //! Finds the HTTP API of the node that is installed on this machine or in this container, through
 //! the operator key file in its data directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use management_api::{KEY_FILE_NAME, read_api_urls};
 
@@ -34,7 +34,8 @@ pub(crate) fn api_url() -> Option<String> {
         .into_iter()
         .filter_map(environment)
         .collect();
-    let dirs = data_dirs(environment("SLUICEMQ__NODE__DATA_DIR"), &volumes);
+    let nodes = node_volumes(Path::new(RABBITMQ_VOLUMES[0]));
+    let dirs = data_dirs(environment("SLUICEMQ__NODE__DATA_DIR"), &volumes, nodes);
     dirs.iter()
         .find_map(|dir| preferred(read_api_urls(&dir.join(KEY_FILE_NAME))))
 }
@@ -45,16 +46,29 @@ pub(crate) fn is_loopback(url: &str) -> bool {
     address.starts_with("127.0.0.1:") || address.starts_with("[::1]:")
 }
 
-fn data_dirs(configured: Option<String>, named_volumes: &[String]) -> Vec<PathBuf> {
+/// Returns the directories of single nodes, such as `rabbit@HOST`, each of which may be a volume.
+fn node_volumes(base: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(base).into_iter().flatten().flatten();
+    let nodes = entries.filter(|entry| entry.file_name().as_encoded_bytes().contains(&b'@'));
+    nodes.map(|entry| entry.path()).collect()
+}
+
+fn data_dirs(
+    configured: Option<String>,
+    named_volumes: &[String],
+    nodes: Vec<PathBuf>,
+) -> Vec<PathBuf> {
     if let Some(dir) = configured.filter(|dir| dir.as_str() != DATA_DIR_DEFAULT) {
         return vec![PathBuf::from(dir)];
     }
     let volumes = named_volumes
         .iter()
         .map(String::as_str)
-        .chain(RABBITMQ_VOLUMES);
+        .chain(RABBITMQ_VOLUMES)
+        .map(PathBuf::from)
+        .chain(nodes);
     let mut dirs = vec![PathBuf::from(DATA_DIR_DEFAULT)];
-    dirs.extend(volumes.map(|volume| PathBuf::from(volume).join("sluicemq")));
+    dirs.extend(volumes.map(|volume| volume.join("sluicemq")));
     dirs
 }
 
@@ -70,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_configured_directory_is_the_only_one_unless_it_is_the_images() {
-        let dirs = |dir: &str| data_dirs(Some(dir.to_owned()), &["/base".to_owned()]);
+        let dirs = |dir: &str| data_dirs(Some(dir.to_owned()), &["/base".to_owned()], Vec::new());
         assert_eq!(dirs("/data"), [PathBuf::from("/data")]);
         assert_eq!(dirs(DATA_DIR_DEFAULT)[1], PathBuf::from("/base/sluicemq"));
     }

@@ -68,7 +68,7 @@ impl OperatorKey {
     /// Writes the key file, replacing an earlier one.
     ///
     /// # Errors
-    /// The file cannot be created or written.
+    /// The file cannot be created or written, or its file system would let other users read it.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         // The earlier file may have other permissions, or be open in another process.
         match fs::remove_file(path) {
@@ -76,13 +76,27 @@ impl OperatorKey {
             removed => removed?,
         }
         let mut options = OpenOptions::new();
-        let mut file = options
+        let file = options
             .write(true)
             .create_new(true)
             .mode(0o600)
             .open(path)?;
+        self.write_if_private(file)
+    }
+
+    /// Some file systems give every file the same mode, whatever its creator asks for.
+    fn write_if_private(&self, mut file: File) -> io::Result<()> {
+        if !is_private(&file.metadata()?) {
+            return Err(io::Error::other(
+                "the file system lets other users read the file; use a volume that keeps file modes",
+            ));
+        }
         file.write_all(&serde_json::to_vec(self)?)
     }
+}
+
+fn is_private(file: &fs::Metadata) -> bool {
+    file.mode() & 0o077 == 0
 }
 
 /// Returns 32 random bytes as hexadecimal digits.
@@ -116,7 +130,7 @@ fn read_key_file(path: &Path) -> Option<OperatorKey> {
     let found = file.metadata().ok()?;
     let user = rustix::process::geteuid();
     let is_ours = user.is_root() || found.uid() == user.as_raw();
-    if !(found.is_file() && is_ours && found.mode() & 0o077 == 0) {
+    if !(found.is_file() && is_ours && is_private(&found)) {
         return None;
     }
     let mut bytes = Vec::new();
@@ -137,6 +151,17 @@ mod tests {
         key.ports.push(PORT);
         key.write(path).unwrap();
         key.key
+    }
+
+    #[test]
+    fn no_key_is_written_to_a_file_that_others_can_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(KEY_FILE_NAME);
+        let file = File::create(&path).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).unwrap();
+        let error = OperatorKey::generate().write_if_private(file).unwrap_err();
+        assert!(error.to_string().contains("other users"), "{error}");
+        assert_eq!(fs::metadata(&path).unwrap().len(), 0);
     }
 
     #[test]

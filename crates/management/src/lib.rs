@@ -49,5 +49,5 @@ pub use options::reload::{
     FileAgreement, FileDifferences, POLICIES_SUPERSEDED, ReloadHandle, ReloadRequests,
     SupersededFiles, reload_channel,
 };
-pub use options::{CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn};
+pub use options::{CorsOptions, ListenerInfo, ManagementOptions, REPORTED_PLUGINS, SingleSignOn};
 pub use server::{HttpServer, Management};

@@ -13,6 +13,13 @@ use auth::backend::oauth2::BrowserLogin;
 
 use self::reload::ReloadHandle;
 
+/// Plugins that RabbitMQ's tools look for. Their features are built into this broker.
+pub const REPORTED_PLUGINS: [&str; 3] = [
+    "rabbitmq_management",
+    "rabbitmq_management_agent",
+    "rabbitmq_prometheus",
+];
+
 /// The node's identity and the settings of its HTTP listeners.
 #[derive(Clone, Debug)]
 pub struct ManagementOptions {

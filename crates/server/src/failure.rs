@@ -33,21 +33,9 @@ pub(crate) enum Failure {
     /// The configuration is invalid.
     #[error("invalid configuration\n{0}")]
     Settings(#[from] SettingsError),
-    /// RabbitMQ's configuration asks for protection that the broker cannot give.
-    #[error("the configuration has unsupported security settings\n{}", .0.join("\n"))]
+    /// RabbitMQ's configuration has settings that the broker can neither apply nor ignore.
+    #[error("the configuration has unsupported settings that cannot be ignored\n{}", .0.join("\n"))]
     UnsupportedSecurity(Vec<String>),
-    /// The process cannot change its user.
-    #[error(
-        "cannot switch to user {uid}:{gid}: {error}; start the container with --user {uid}:{gid}"
-    )]
-    ExecAs {
-        /// The user id.
-        uid: u32,
-        /// The group id.
-        gid: u32,
-        /// What the system reported.
-        error: io::Error,
-    },
     /// The policy files are invalid.
     #[error("invalid policy files\n{0}")]
     Policies(SettingsError),
@@ -235,7 +223,7 @@ impl Failure {
             Self::Convert { .. } | Self::BackupUnreadable { .. } | Self::Restore { .. } => {
                 EXIT_UNAVAILABLE
             }
-            Self::ExecAs { .. } | Self::AuditFile { .. } => EXIT_UNAVAILABLE,
+            Self::AuditFile { .. } => EXIT_UNAVAILABLE,
             Self::ShutdownTimedOut | Self::ShutdownInterrupted => EXIT_TRY_AGAIN,
         }
     }

@@ -1,19 +1,21 @@
 //! Sets up `tracing`: the output format, the level filter and the panic hook.
 //!
-//! Everything goes to standard error, because containers and service managers collect it there.
+//! The log goes to standard error, because containers and service managers collect it there. Only
+//! the line that ends the start goes to standard output, where RabbitMQ has it.
 //! Secrets never reach the log: the types that hold them do not print them.
 
 mod batched;
 mod bounded;
 mod escape;
 
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, stderr, stdout};
 use std::panic::PanicHookInfo;
 use std::sync::LazyLock;
 
 use settings::LogFormat;
-use tracing::Subscriber;
+use tracing::{Metadata, Subscriber};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt;
@@ -23,6 +25,9 @@ use self::batched::Batched;
 use self::bounded::Bounded;
 
 static OUTPUT: LazyLock<Batched> = LazyLock::new(|| Batched::new(stderr()));
+
+/// The target of the line that goes to standard output. Its level is that of `sluicemq::node`.
+pub(crate) const STARTUP_TARGET: &str = "sluicemq::node::startup";
 
 /// A handle that changes the log level at run time.
 #[derive(Clone)]
@@ -36,10 +41,13 @@ pub(crate) struct LevelError(String);
 /// Initializes logging for the process. Call once.
 pub(crate) fn start(log: &settings::Log) -> Result<LogLevel, LevelError> {
     let (filter, handle) = reload::Layer::new(filter(&log.level)?);
+    let writer = stdout
+        .with_filter(|event: &Metadata<'_>| event.target() == STARTUP_TARGET)
+        .or_else(OUTPUT.clone());
     let lines: Box<dyn Layer<_> + Send + Sync> = match log.format {
-        LogFormat::Json => json_lines(OUTPUT.clone()),
-        LogFormat::Text => text_lines(false, OUTPUT.clone()),
-        LogFormat::Auto => text_lines(stderr().is_terminal(), OUTPUT.clone()),
+        LogFormat::Json => json_lines(writer),
+        LogFormat::Text => text_lines(false, writer),
+        LogFormat::Auto => text_lines(stderr().is_terminal(), writer),
     };
     tracing_subscriber::registry()
         .with(filter)

@@ -17,7 +17,6 @@ mod convert_to_cluster;
 mod data_privacy;
 mod definitions_dry_run;
 mod descriptors;
-mod exec_as;
 mod failure;
 mod first_run;
 mod link_tls;
@@ -31,6 +30,7 @@ mod node;
 mod oauth2;
 mod options;
 mod reload;
+mod restart;
 mod restore;
 mod revisions;
 mod runtime;
@@ -83,11 +83,6 @@ fn main() -> ExitCode {
             *resume_links,
             *accept_loss,
         ),
-        Some(Task::ExecAs {
-            uid,
-            gid,
-            arguments,
-        }) => Err(exec_as::run(*uid, *gid, arguments)),
         None => start(&options),
     };
     logging::flush();
@@ -129,7 +124,7 @@ fn start(options: &Options) -> Result<(), Failure> {
     if let Err(Failure::Diverged(why)) = &ended {
         tracing::error!("{why}; restarting to save their messages and follow the majority");
         logging::flush();
-        let error = exec_as::restart();
+        let error = restart::restart();
         tracing::error!(%error, "failed to restart this program");
     }
     ended

@@ -36,7 +36,7 @@ use crate::failure::Failure;
 use crate::link_tls::LinkTls;
 use crate::links;
 use crate::listener_tasks::{Addresses, ListenerTasks};
-use crate::logging::LogLevel;
+use crate::logging::{LogLevel, STARTUP_TARGET};
 use crate::reload::{LiveComponents, Reloader};
 use crate::revisions::FileRevisions;
 use crate::signals::{DrainOutcome, SignalAction, Signals, drain};
@@ -119,9 +119,13 @@ pub(crate) async fn run(
     sockets.management.register_links(links.clone());
     let addresses = sockets.serve(settings, &mut serving);
     addresses.log_amqp_listeners();
-    // rabbitmq: Testcontainers and scripts wait for this exact text
-    tracing::info!("Server startup complete");
     crate::logging::flush();
+    // rabbitmq: Testcontainers and scripts wait for this exact text, on standard output
+    tracing::info!(
+        target: STARTUP_TARGET,
+        "Server startup complete; {} plugins started.",
+        management::REPORTED_PLUGINS.len()
+    );
     eprintln!("{addresses}");
     systemd::ready();
     let target_file = settings.cluster.target_nodes_file.as_deref();

@@ -1,6 +1,5 @@
 //! The command line. Options that configure the broker are passed to `settings` as sources.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
@@ -78,17 +77,6 @@ pub(crate) enum Task {
         /// Restore what is readable of a damaged archive, and list the rest, as accept-loss does.
         #[arg(long)]
         accept_loss: bool,
-    },
-    /// Run this program with the given arguments as another user.
-    #[command(hide = true)]
-    ExecAs {
-        /// The user id.
-        uid: u32,
-        /// The group id.
-        gid: u32,
-        /// The arguments, after --.
-        #[arg(last = true)]
-        arguments: Vec<OsString>,
     },
     /// Print the completion script for a shell.
     Completions {

@@ -102,8 +102,8 @@ impl LoadedSettings {
         of_lines.chain(self.other_findings.clone()).collect()
     }
 
-    /// Returns the unsupported settings without which the broker would be less protected than its
-    /// configuration asks. It must not run with any.
+    /// Returns the unsupported settings for logins, TLS, listeners and definitions. The broker must
+    /// not run with any.
     pub fn security_errors(&self) -> Vec<String> {
         let errors = self.findings().into_iter().filter(|found| found.is_error);
         errors.map(|found| found.text).collect()

@@ -35,6 +35,7 @@ use crate::http::path_params::Path;
 use crate::http::raw_body::{DEFAULT_BYTES_MAX, RequestBody};
 use crate::memory::breakdown::breakdown;
 use crate::memory::tree::memory_tree;
+use crate::options::REPORTED_PLUGINS;
 use crate::render::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::render::{self, stats};
 use crate::state::Api;
@@ -224,13 +225,6 @@ async fn one(
     Ok(query.respond_one(rendered))
 }
 
-/// Plugins that RabbitMQ's tools look for. Their features are built into this broker.
-const BUILT_IN_PLUGINS: [&str; 3] = [
-    "rabbitmq_management",
-    "rabbitmq_management_agent",
-    "rabbitmq_prometheus",
-];
-
 /// The reported `net_ticktime`: seconds after which an unresponsive node counts as down.
 const NET_TICK_S: u64 = 60;
 
@@ -292,7 +286,7 @@ fn node(api: &Api, histories: HistoryRanges) -> Node {
             .map(|file| file.display().to_string())
             .collect(),
         log_files: vec!["<stderr>".into()],
-        enabled_plugins: BUILT_IN_PLUGINS.map(str::to_owned).to_vec(),
+        enabled_plugins: REPORTED_PLUGINS.map(str::to_owned).to_vec(),
         exchange_types: exchange_types(),
         auth_mechanisms: options
             .auth_mechanisms

@@ -112,6 +112,25 @@ fn the_ready_line_says_off_for_listeners_that_are_off() {
 }
 
 #[test]
+fn rabbitmqs_startup_line_is_the_only_one_on_standard_output() {
+    for (setting, lines) in [
+        ("log.format=text", 1),
+        ("log.format=json", 1),
+        ("log.level=warn", 0),
+    ] {
+        let dir = temp_dir();
+        let mut program = Program::start(command(dir.path(), &["--set", setting]));
+        program.ready();
+        assert!(!program.log.join("\n").contains("startup complete"));
+        let output = program.standard_output();
+        assert_eq!(output.lines().count(), lines, "{output}");
+        let found = output.matches("Server startup complete; 3 plugins started.");
+        assert_eq!(found.count(), lines, "{output}");
+        assert_eq!(output.starts_with('{'), setting.ends_with("json"));
+    }
+}
+
+#[test]
 fn a_taken_port_ends_the_start_and_leaves_the_directory_usable() {
     let dir = temp_dir();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -226,11 +226,11 @@ fn a_first_user_that_cannot_be_read_stops_the_start() {
     assert_eq!(code, Some(78), "{text}");
     assert!(text.contains("RABBITMQ_DEFAULT_PASS"), "{text}");
 
-    let terms = "[{rabbit, [\n{default_user, <<\"app\">>},\n{default_pass, <<\"hunter2\">>}]}].";
+    let terms = "[{rabbit, [\n{default_pass, {encrypted, <<\"hunter2\">>}}]}].";
     fs::write(dir.path().join("rabbitmq.config"), terms).expect("written");
     let (code, text) = refused(configured(dir.path(), ""));
     assert_eq!(code, Some(78), "{text}");
-    assert!(text.contains("rabbitmq.config:2:1: default_user"), "{text}");
+    assert!(text.contains("rabbitmq.config:2:1: default_pass"), "{text}");
     assert!(!text.contains("hunter2"), "{text}");
 }
 

@@ -89,6 +89,13 @@ impl Program {
         address_in(&line, listener).unwrap_or_else(|| panic!("{line}"))
     }
 
+    /// Stops the program, and returns all of its standard output.
+    pub(crate) fn standard_output(mut self) -> String {
+        self.signal(Signal::TERM);
+        let stdout = self.child.stdout.take().expect("piped");
+        std::io::read_to_string(stdout).expect("a text")
+    }
+
     pub(crate) fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         kill_process(pid.expect("a process id"), signal).expect("the process is there");

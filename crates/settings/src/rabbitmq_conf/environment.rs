@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::listeners::{AMQP, address_text};
-use super::protection::{Effective, IgnoredSetting, IsMet, LoginVariables};
+use super::listeners::{AMQP, address_text, has_port};
+use super::protection::{Effective, IgnoredSetting, IsMet, LoginVariables, Protected};
 use super::report::ConfReport;
 use super::syntax::ConfEntry;
 use super::{erlang_security, erlang_terms, last_value};
@@ -153,7 +153,8 @@ impl<'a> Environment<'a> {
                 let (term, after) = first_term(rest);
                 rest = after;
                 self.unused.remove(variable);
-                match conf_setting(application, word, &term) {
+                let unquoted = term.trim_matches(['\'', '"', '\\', '<', '>']);
+                match erlang_terms::conf_setting(application, word, unquoted) {
                     Some((name, value)) => {
                         entries.push(ConfEntry::new(name, value, origin.clone()))
                     }
@@ -248,8 +249,8 @@ fn amqp_listener(layers: &[Layer], variable: &str, value: String) -> String {
     }
 }
 
-/// Returns an unsupported variable if it protects the broker: one for TLS, which RabbitMQ's image
-/// read until version 3.8, or one with which Bitnami's image replaces the default user.
+/// Returns an unsupported variable if it cannot be ignored: one for TLS, which RabbitMQ's image read
+/// until version 3.8, or one of Bitnami's for logins, listeners or definitions.
 fn protective_variable(name: &str, value: &str) -> Option<IgnoredSetting> {
     let ignored = |is_met: IsMet, replacement: &'static str| IgnoredSetting {
         origin: ConfigOrigin::Variable(name.to_owned()),
@@ -259,7 +260,7 @@ fn protective_variable(name: &str, value: &str) -> Option<IgnoredSetting> {
         replacement,
     };
     Some(match name {
-        "RABBITMQ_SSL_CERTFILE" => ignored(
+        "RABBITMQ_SSL_CERTFILE" | "RABBITMQ_SSL_CERT_FILE" => ignored(
             has_amqps,
             "set listeners.ssl.* and ssl_options.* in rabbitmq.conf",
         ),
@@ -269,8 +270,32 @@ fn protective_variable(name: &str, value: &str) -> Option<IgnoredSetting> {
         "RABBITMQ_LOAD_DEFINITIONS" => {
             ignored(has_definitions, "set load_definitions in rabbitmq.conf")
         }
+        "RABBITMQ_ENABLE_LDAP" => ignored(
+            |value, effective| !is_on(value) || effective.exposes(Protected::Backend("ldap")),
+            "set auth_backends.* and auth_ldap.* in rabbitmq.conf",
+        ),
+        "RABBITMQ_NODE_PORT_NUMBER" => ignored(
+            |value, effective| has_port(effective.settings.listeners.amqp, value),
+            "set RABBITMQ_NODE_PORT",
+        ),
+        "RABBITMQ_MANAGEMENT_PORT_NUMBER" => ignored(
+            |value, effective| has_port(effective.settings.listeners.management, value),
+            "set management.tcp.port in rabbitmq.conf",
+        ),
+        "RABBITMQ_MANAGEMENT_BIND_IP" => ignored(
+            |value, effective| match effective.settings.listeners.management {
+                Listen::Off => true,
+                Listen::AllInterfaces(_) => matches!(value, "0.0.0.0" | "::"),
+                Listen::Address(address) => address.ip().to_string() == value,
+            },
+            "set management.tcp.ip in rabbitmq.conf",
+        ),
         _ => return None,
     })
+}
+
+fn is_on(value: &str) -> bool {
+    matches!(value.to_ascii_lowercase().as_str(), "yes" | "true" | "1")
 }
 
 fn has_amqps(_: &str, own: &Effective<'_>) -> bool {
@@ -282,8 +307,7 @@ fn has_https(_: &str, own: &Effective<'_>) -> bool {
 }
 
 fn has_definitions(value: &str, own: &Effective<'_>) -> bool {
-    let is_on = matches!(value.to_ascii_lowercase().as_str(), "yes" | "true" | "1");
-    !is_on || own.settings.definitions.path.is_some()
+    !is_on(value) || own.settings.definitions.path.is_some()
 }
 
 /// Joins words until their brackets are balanced. Returns the term and the remaining words.
@@ -296,24 +320,4 @@ fn first_term<'w>(words: &'w [&'w str]) -> (String, &'w [&'w str]) {
     });
     let (term, rest) = words.split_at(last.map_or(words.len(), |last| last + 1));
     (term.join(" "), rest)
-}
-
-/// Returns the key and value that `rabbitmq.conf` has for an application's setting.
-fn conf_setting(application: &str, key: &str, term: &str) -> Option<(String, String)> {
-    let value = term.trim_matches(['\'', '"', '\\', '<', '>']);
-    if (application, key, value) == ("rabbit", "loopback_users", "[]") {
-        return Some((key.to_owned(), "none".to_owned()));
-    }
-    if value.starts_with(['[', '{']) && key != erlang_terms::PREFETCH {
-        return None;
-    }
-    let name = match (application, key) {
-        ("rabbit", "disk_free_limit") => format!("{key}.absolute"),
-        ("rabbit", "vm_memory_high_watermark") => format!("{key}.relative"),
-        ("rabbit", _) => key.to_owned(),
-        ("rabbitmq_management", _) => format!("management.{key}"),
-        ("rabbitmq_prometheus", _) => format!("prometheus.{key}"),
-        _ => return None,
-    };
-    Some((name, value.to_owned()))
 }

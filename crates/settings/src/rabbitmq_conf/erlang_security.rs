@@ -1,11 +1,12 @@
-//! The settings in Erlang's syntax that protect a broker, and when ignoring each is harmless.
+//! The settings in Erlang's syntax for logins, TLS, listeners and definitions, and when the broker
+//! does what each asks for without reading it.
 
-use super::listeners::{AMQP, HTTP, METRICS};
+use super::listeners::{AMQP, AMQPS, HTTP, METRICS, has_port};
 use super::protection::{Effective, IgnoredSetting, IsMet, Protected};
 use crate::error::ConfigOrigin;
 use crate::scalar::Listen;
 
-/// Returns the setting if it protects the broker. `value` is its term without spaces.
+/// Returns the setting if it is for one of these subjects. `value` is its term without spaces.
 pub(super) fn protective(
     origin: &ConfigOrigin,
     application: &str,
@@ -30,9 +31,9 @@ const ACCEPT: &str = "accept that the broker has no such restriction";
 /// The application, the key or `*` for all, the harmless cases, and what to do otherwise.
 #[rustfmt::skip]
 const PROTECTIVE: &[(&str, &str, IsMet, &str)] = &[
-    ("rabbit", "default_user", |value, own| value == GUEST || own.has_own_user(),
+    ("rabbit", "default_user", |_, own| own.has_own_user(),
         "set default_user in rabbitmq.conf, or RABBITMQ_DEFAULT_USER"),
-    ("rabbit", "default_pass", |value, own| value == GUEST || own.has_own_password(),
+    ("rabbit", "default_pass", |_, own| own.has_own_password(),
         "set default_pass in rabbitmq.conf, or RABBITMQ_DEFAULT_PASS"),
     ("rabbit", "default_permissions", |value, _| value == ALL_PERMISSIONS,
         "set default_permissions.* in rabbitmq.conf"),
@@ -42,17 +43,12 @@ const PROTECTIVE: &[(&str, &str, IsMet, &str)] = &[
     ("rabbit", "loopback_users", are_local, "set loopback_users.NAME = true in rabbitmq.conf"),
     ("rabbit", "load_definitions", has_definitions, DEFINITIONS),
     ("rabbit", "definitions", has_definitions, DEFINITIONS),
-    ("rabbit", "auth_backends", admits_stored_users, "set auth_backends.* in rabbitmq.conf"),
-    ("rabbit", "auth_mechanisms",
-        |value, own| value.contains("PLAIN") || own.overrides("auth.mechanisms"),
-        "set auth_mechanisms.* in rabbitmq.conf"),
+    ("rabbit", "auth_backends", has_only_stored_users, "set auth_backends.* in rabbitmq.conf"),
+    ("rabbit", "auth_mechanisms", are_offered, "set auth_mechanisms.* in rabbitmq.conf"),
     ("rabbit", "credential_validator", |value, _| value.contains("accept_everything"), ACCEPT),
     ("rabbit", "ssl_options", |value, own| value == "[]" || !own.exposes(Protected::Tls),
         "set ssl_options.* in rabbitmq.conf"),
-    ("rabbit", "ssl_cert_login_from",
-        |value, own| value == "distinguished_name" || !own.exposes(Protected::Tls)
-            || own.overrides("tls.login_from"),
-        "set ssl_cert_login_from in rabbitmq.conf"),
+    ("rabbit", "ssl_listeners", serves_amqps, "set listeners.ssl.* in rabbitmq.conf"),
     ("rabbit", "tcp_listeners", serves_amqp, "set listeners.tcp.* in rabbitmq.conf"),
     ("rabbitmq_management", "load_definitions", has_definitions, DEFINITIONS),
     ("rabbitmq_management", "listener", serves_http,
@@ -61,9 +57,6 @@ const PROTECTIVE: &[(&str, &str, IsMet, &str)] = &[
     ("rabbitmq_management", "ssl_config",
         |value, own| value == "[]" || (is_http_settled(own) && !own.exposes(Protected::Https)),
         "set management.ssl.* in rabbitmq.conf"),
-    ("rabbitmq_management", "disable_basic_auth",
-        |value, own| value == "false" || own.settings.management_oauth2.disable_basic_auth,
-        "set management.disable_basic_auth in rabbitmq.conf"),
     ("rabbitmq_management", "restrictions", |value, _| !value.contains("true"), ACCEPT),
     ("rabbitmq_prometheus", "tcp_config",
         |value, own| is_plain_listener(value, 15692) || own.overrides(METRICS)
@@ -77,9 +70,15 @@ const PROTECTIVE: &[(&str, &str, IsMet, &str)] = &[
         "set prometheus.authentication.enabled in rabbitmq.conf"),
     ("rabbitmq_trust_store", "*", |_, own| !own.exposes(Protected::Tls),
         "name the authorities of client certificates by ssl_options.cacertfile in rabbitmq.conf"),
+    ("rabbitmq_auth_backend_ldap", "*", |_, effective| !effective.exposes(Protected::Backend("ldap")),
+        "set auth_ldap.* in rabbitmq.conf, or the section auth_ldap of broker.yaml"),
+    ("rabbitmq_auth_backend_http", "*", |_, effective| !effective.exposes(Protected::Backend("http")),
+        "set auth_http.* in rabbitmq.conf"),
+    ("rabbitmq_auth_backend_oauth2", "*",
+        |_, effective| !effective.exposes(Protected::Backend("oauth2")),
+        "set auth_oauth2.* in rabbitmq.conf"),
 ];
 
-const GUEST: &str = r#"<<"guest">>"#;
 const ALL_PERMISSIONS: &str = r#"[<<".*">>,<<".*">>,<<".*">>]"#;
 
 fn are_local(value: &str, own: &Effective<'_>) -> bool {
@@ -92,21 +91,44 @@ fn has_definitions(value: &str, own: &Effective<'_>) -> bool {
     matches!(value, "none" | "[]") || own.settings.definitions.path.is_some()
 }
 
-/// The default chain has only the internal back end, so it admits less than any that contains it.
-fn admits_stored_users(value: &str, own: &Effective<'_>) -> bool {
-    // A tuple combines two back ends, each of which must accept the user.
-    let mut outside_tuples = value.split(['{', '}']).step_by(2);
-    outside_tuples.any(|names| names.contains("internal")) || !own.exposes(Protected::Backends)
+/// Returns the elements of a list whose elements are no lists or tuples.
+fn elements(list: &str) -> impl Iterator<Item = &str> {
+    list.split(['[', ',', ']'])
+        .filter(|element| !element.is_empty())
 }
 
-fn serves_amqp(value: &str, own: &Effective<'_>) -> bool {
-    let without_tuples: String = value.split(['{', '}']).step_by(2).collect();
-    let mut ports = without_tuples.split(['[', ',', ']']);
-    ports.any(|port| port == "5672")
-        || value.contains(r#"{"0.0.0.0",5672}"#)
-        || value.contains(r#"{"::",5672}"#)
-        || own.overrides(AMQP)
-        || own.settings.listeners.amqp == Listen::Off
+/// The default chain has only the internal back end.
+fn has_only_stored_users(value: &str, effective: &Effective<'_>) -> bool {
+    elements(value).all(|name| name.ends_with("internal"))
+        || !effective.exposes(Protected::Backends)
+}
+
+/// Further mechanisms beside PLAIN admit nobody else, because they take the same passwords.
+fn are_offered(value: &str, effective: &Effective<'_>) -> bool {
+    let offered = &effective.settings.auth.mechanisms;
+    let is_offered = |name: &str| offered.iter().any(|mechanism| mechanism == name);
+    (value.contains("PLAIN") && elements(value).all(is_offered))
+        || effective.overrides("auth.mechanisms")
+}
+
+/// Returns whether a list of listeners asks only for the port of `listen`, on all interfaces.
+fn is_only_port_of(value: &str, listen: Listen) -> bool {
+    let ports = value
+        .replace(r#"{"0.0.0.0","#, "")
+        .replace(r#"{"::","#, "")
+        .replace('}', "");
+    match listen {
+        Listen::Off => value == "[]",
+        _ => value != "[]" && elements(&ports).all(|port| has_port(listen, port)),
+    }
+}
+
+fn serves_amqp(value: &str, effective: &Effective<'_>) -> bool {
+    is_only_port_of(value, effective.settings.listeners.amqp) || effective.overrides(AMQP)
+}
+
+fn serves_amqps(value: &str, effective: &Effective<'_>) -> bool {
+    is_only_port_of(value, effective.settings.listeners.amqps) || effective.overrides(AMQPS)
 }
 
 fn serves_http(value: &str, own: &Effective<'_>) -> bool {

@@ -51,6 +51,16 @@ pub(super) fn settings(text: &str) -> Vec<ErlangSetting> {
     found
 }
 
+/// Returns the text of a string or a binary, and any other term as it is. Returns `None` if that
+/// has further quotes or escapes.
+pub(super) fn unquoted(term: &str) -> Option<&str> {
+    let text = match term.strip_circumfix("<<", ">>") {
+        Some(binary) => binary.trim_suffix("/utf8").strip_circumfix("\"", "\"")?,
+        None => term.strip_circumfix("\"", "\"").unwrap_or(term),
+    };
+    (!text.contains(['"', '\\'])).then_some(text)
+}
+
 /// Returns the characters that matter, each with its line and whether it is within quotes.
 fn code(text: &str) -> Vec<(usize, char, bool)> {
     let mut kept = Vec::new();

@@ -1,18 +1,19 @@
-//! Reports configuration in Erlang's syntax, which is not applied: `advanced.config`,
-//! `rabbitmq.config` and `enabled_plugins`. The exception is [`PREFETCH`], which RabbitMQ accepts only in
-//! that syntax.
+//! Configuration in Erlang's syntax: `advanced.config`, `rabbitmq.config`, Erlang's command line and
+//! `enabled_plugins`. A simple value is treated like a line of `rabbitmq.conf`. Lists and tuples are
+//! reported, except for [`PREFETCH`], which RabbitMQ accepts only in that syntax.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::environment::Environment;
+use super::files::{SETTINGS_MAX, malformed};
 use super::report::ConfReport;
 use super::syntax::ConfEntry;
 use super::{erlang_security, erlang_syntax};
 use crate::error::{ConfigOrigin, Diagnostic, TextPosition};
 use crate::load::{file_origin, read_text};
 
-pub(super) const PREFETCH: &str = "default_consumer_prefetch";
+const PREFETCH: &str = "default_consumer_prefetch";
 
 /// Plugins whose function is built in.
 const BUILT_IN: &[&str] = &[
@@ -40,27 +41,26 @@ const BUILT_IN: &[&str] = &[
     "rabbitmq_web_dispatch",
 ];
 
-/// Reports `files`, the files that RabbitMQ would read in `directories`, and the enabled plugins.
-/// Returns the settings that are applied.
-pub(super) fn report_files(
+/// Reads `files`, the `advanced.config` in `directories`, and the enabled plugins. Returns the
+/// settings that are applied, and reports the others.
+pub(super) fn read_files(
     files: Vec<PathBuf>,
     directories: &[PathBuf],
     environment: &mut Environment<'_>,
     report: &mut ConfReport,
     errors: &mut Vec<Diagnostic>,
 ) -> Vec<ConfEntry> {
-    let mut existing = |variable: &str, names: &[&str]| -> BTreeSet<PathBuf> {
-        let mut found: BTreeSet<PathBuf> = BTreeSet::new();
-        found.extend(environment.take(variable).map(PathBuf::from));
-        for directory in directories {
-            found.extend(names.iter().map(|name| directory.join(name)));
-        }
+    let mut existing = |variable: &str, name: &str| -> BTreeSet<PathBuf> {
+        // As in RabbitMQ, the variable replaces the default.
+        let mut found: BTreeSet<PathBuf> = match environment.take(variable) {
+            Some(file) => BTreeSet::from([PathBuf::from(file)]),
+            None => directories.iter().map(|path| path.join(name)).collect(),
+        };
         found.retain(|file| file.is_file());
         found
     };
-    let names = ["advanced.config", "rabbitmq.config"];
-    let mut configurations = existing("RABBITMQ_ADVANCED_CONFIG_FILE", &names);
-    let plugin_lists = existing("RABBITMQ_ENABLED_PLUGINS_FILE", &["enabled_plugins"]);
+    let mut configurations = existing("RABBITMQ_ADVANCED_CONFIG_FILE", "advanced.config");
+    let plugin_lists = existing("RABBITMQ_ENABLED_PLUGINS_FILE", "enabled_plugins");
     configurations.extend(files);
     let mut applied = Vec::new();
     for file in &configurations {
@@ -68,10 +68,17 @@ pub(super) fn report_files(
         let Some(text) = read_text(file, errors) else {
             continue;
         };
-        let mut unread = 0;
-        let before = applied.len();
-        for setting in erlang_syntax::settings(&text) {
-            let (application, key, value) = (&setting.application, &setting.key, &setting.value);
+        let settings = erlang_syntax::settings(&text);
+        if settings.len() > SETTINGS_MAX {
+            let why = format!("the file has more than {SETTINGS_MAX} settings; remove some");
+            errors.push(malformed(file_origin(file), why));
+            continue;
+        }
+        if settings.is_empty() && !atoms(&text).is_empty() {
+            report_unread(&file_origin(file), "the file", report);
+        }
+        for setting in settings {
+            let (application, key, term) = (&setting.application, &setting.key, &setting.value);
             let origin = ConfigOrigin::File {
                 path: file.clone(),
                 position: Some(TextPosition {
@@ -79,18 +86,16 @@ pub(super) fn report_files(
                     column: 1,
                 }),
             };
-            if key == PREFETCH && value.starts_with('{') {
-                applied.push(ConfEntry::new(PREFETCH.to_owned(), value.clone(), origin));
-                continue;
+            // Only `rabbitmq.conf` has substitutions.
+            let value = erlang_syntax::unquoted(term).filter(|value| !value.contains("$("));
+            match value.and_then(|value| conf_setting(application, key, value)) {
+                Some((name, value)) => applied.push(ConfEntry::new(name, value, origin)),
+                None => {
+                    report_unread(&origin, &format!("{key} of {application}"), report);
+                    let protective = erlang_security::protective(&origin, application, key, term);
+                    report.ignored.extend(protective);
+                }
             }
-            unread += 1;
-            let protective = erlang_security::protective(&origin, application, key, value);
-            report.ignored.extend(protective);
-        }
-        if applied.len() > before && unread > 0 {
-            report_unread(&file_origin(file), "the rest of the file", report);
-        } else if applied.len() == before && !atoms(&text).is_empty() {
-            report_unread(&file_origin(file), "the file", report);
         }
     }
     for file in &plugin_lists {
@@ -103,6 +108,27 @@ pub(super) fn report_files(
         report_plugins(&origin, list, report);
     }
     applied
+}
+
+/// Returns the key and value that `rabbitmq.conf` has for an application's setting. `value` has no
+/// quotes.
+pub(super) fn conf_setting(application: &str, key: &str, value: &str) -> Option<(String, String)> {
+    if (application, key, value) == ("rabbit", "loopback_users", "[]") {
+        return Some((key.to_owned(), "none".to_owned()));
+    }
+    let is_compound = value.starts_with(['[', '{']) && key != PREFETCH;
+    if is_compound || (key, value) == ("load_definitions", "none") {
+        return None;
+    }
+    let name = match (application, key) {
+        ("rabbit", "disk_free_limit") => format!("{key}.absolute"),
+        ("rabbit", "vm_memory_high_watermark") => format!("{key}.relative"),
+        ("rabbit", _) => key.to_owned(),
+        ("rabbitmq_management", _) => format!("management.{key}"),
+        ("rabbitmq_prometheus", _) => format!("prometheus.{key}"),
+        _ => return None,
+    };
+    Some((name, value.to_owned()))
 }
 
 /// Returns the lines without their comments.
@@ -130,7 +156,7 @@ fn atoms(text: &str) -> BTreeSet<&str> {
 
 /// Warns that the settings called `what` are ignored.
 pub(super) fn report_unread(origin: &ConfigOrigin, what: &str, report: &mut ConfReport) {
-    let text = format!("{what} is not read; move its settings to rabbitmq.conf or broker.yaml");
+    let text = format!("{what} is not read; move it to rabbitmq.conf or broker.yaml");
     report.warn(origin, &text);
 }
 

@@ -18,7 +18,7 @@ const INCLUDE_DEPTH_MAX: usize = 16;
 const FILES_MAX: usize = 1024;
 
 /// Settings in all files together.
-const SETTINGS_MAX: usize = 4096;
+pub(super) const SETTINGS_MAX: usize = 4096;
 
 /// Returns the files that were read and their settings, in order. `given` is `--rabbitmq-conf`.
 pub(super) fn read(
@@ -39,6 +39,7 @@ pub(super) fn read(
         // The option names the file, so the variables are reported as ignored.
         Some(file) if !file.is_dir() => {
             roots.push(file.to_owned());
+            roots.extend(Some(file.with_file_name("rabbitmq.config")).filter(|old| old.is_file()));
             directories.push(file.with_file_name(""));
         }
         directory => {
@@ -49,8 +50,10 @@ pub(super) fn read(
                     directories.push(Path::new(name).with_file_name(""));
                 }
                 None => {
-                    let main = directory.map(|directory| directory.join("rabbitmq.conf"));
-                    roots.extend(main.filter(|main| main.is_file()));
+                    for name in ["rabbitmq.conf", "rabbitmq.config"] {
+                        let main = directory.map(|directory| directory.join(name));
+                        roots.extend(main.filter(|main| main.is_file()));
+                    }
                 }
             }
             let more = environment.take("RABBITMQ_CONFIG_FILES").map(PathBuf::from);
@@ -65,7 +68,7 @@ pub(super) fn read(
     if let Err(error) = roots.iter().try_for_each(|file| reader.read(file, 0)) {
         reader.errors.push(*error);
     }
-    let applied = erlang_terms::report_files(
+    let applied = erlang_terms::read_files(
         erlang,
         &directories,
         environment,
@@ -181,7 +184,7 @@ impl ConfFileReader<'_> {
     }
 }
 
-fn malformed(origin: ConfigOrigin, why: String) -> Diagnostic {
+pub(super) fn malformed(origin: ConfigOrigin, why: String) -> Diagnostic {
     Diagnostic {
         origin,
         key: None,

@@ -9,7 +9,7 @@ use super::translation::Translation;
 use crate::scalar::Listen;
 
 pub(super) const AMQP: &str = "listeners.amqp";
-const AMQPS: &str = "listeners.amqps";
+pub(super) const AMQPS: &str = "listeners.amqps";
 pub(super) const HTTP: &str = "listeners.management";
 const HTTPS: &str = "listeners.management_tls";
 pub(super) const METRICS: &str = "listeners.metrics";
@@ -68,13 +68,21 @@ fn parse(value: &str) -> Result<Listen, &'static str> {
         .map_err(|_| "a port, or an IP address and a port, as in 127.0.0.1:5672 or ::1:5672")
 }
 
-/// Returns whether binding `wide` already serves `narrow`, so that binding both would fail.
-fn covers(wide: Listen, narrow: Listen) -> bool {
-    let port = |listen| match listen {
+fn port(listen: Listen) -> u16 {
+    match listen {
         Listen::Off => 0,
         Listen::AllInterfaces(port) => port,
         Listen::Address(address) => address.port(),
-    };
+    }
+}
+
+/// Returns whether a listener has the port that is written here.
+pub(super) fn has_port(listen: Listen, written: &str) -> bool {
+    written.parse::<u16>() == Ok(port(listen))
+}
+
+/// Returns whether binding `wide` already serves `narrow`, so that binding both would fail.
+fn covers(wide: Listen, narrow: Listen) -> bool {
     let is_wider = match (wide, narrow) {
         (Listen::AllInterfaces(_), _) => true,
         (Listen::Address(wide @ SocketAddr::V6(_)), _) => wide.ip().is_unspecified(),

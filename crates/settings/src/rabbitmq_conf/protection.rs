@@ -1,4 +1,4 @@
-//! Decides whether ignoring a security setting leaves the broker more open than its author asked.
+//! Decides whether an unread setting for logins, TLS, listeners or definitions stops the start.
 //! That depends on the merged settings: an option of a listener that is off changes nothing.
 
 use crate::error::ConfigOrigin;
@@ -25,8 +25,6 @@ pub enum Protected {
     Backends,
     /// The logins through this back end.
     Backend(&'static str),
-    /// The first login, which is `guest` unless something else names one.
-    FirstUser,
 }
 
 /// Which parts of the first login the variables of RabbitMQ's image give.
@@ -80,12 +78,11 @@ impl Effective<'_> {
                 let mut links = settings.auth.backends.iter();
                 links.any(|link| link.contains(name))
             }
-            Protected::FirstUser => !self.has_own_password() && settings.definitions.path.is_none(),
         }
     }
 }
 
-/// Returns whether a setting with this value asks for nothing more than the broker does.
+/// Returns whether a setting with this value asks for what the broker does anyway.
 pub(super) type IsMet = fn(&str, &Effective<'_>) -> bool;
 
 /// A security setting outside `rabbitmq.conf`, which the broker does not apply.
@@ -108,8 +105,7 @@ impl IgnoredSetting {
         }
         let (origin, name, replacement) = (&self.origin, &self.name, self.replacement);
         Some(format!(
-            "{origin}: {name} is not applied, which would leave the broker less protected; \
-             remove it, and {replacement}"
+            "{origin}: {name} is not applied and cannot be ignored; remove it, and {replacement}"
         ))
     }
 }

@@ -30,7 +30,8 @@ pub enum ConfOutcome {
     Unknown,
     /// It is not supported and is ignored, with this consequence.
     Unsupported(&'static str),
-    /// It is not supported, and the broker would be less protected without it, so it does not start.
+    /// It is not supported, and is for logins, TLS, listeners or definitions, so the broker does not
+    /// start.
     Unprotected {
         /// The consequence.
         why: &'static str,
@@ -42,7 +43,7 @@ pub enum ConfOutcome {
 /// Something in RabbitMQ's configuration that the broker does not follow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether the broker would be less protected than the configuration asks, and must not start.
+    /// Whether the broker must not start.
     pub is_error: bool,
     /// The position, the cause and the consequence.
     pub text: String,
@@ -75,8 +76,7 @@ impl fmt::Display for ConfLine {
             ConfOutcome::Unsupported(why) => write!(f, "is NOT SUPPORTED and is ignored: {why}"),
             ConfOutcome::Unprotected { why, .. } => write!(
                 f,
-                "is NOT SUPPORTED, which would leave the broker less protected: {why}; remove the \
-                 setting to accept this"
+                "is NOT SUPPORTED and cannot be ignored: {why}; remove the setting to accept this"
             ),
         }
     }

@@ -27,6 +27,7 @@ pub(super) const KEYS: &[Table] = &[
     oauth2::RULES,
     unsupported::RULES,
     irrelevant::RULES,
+    unprotected::UNKNOWN,
 ];
 
 /// The table of the options below each prefix of [`SCOPES`].
@@ -46,8 +47,8 @@ pub(super) enum Rule {
     Irrelevant(&'static str),
     /// It is ignored with a warning: the harmless values, and the consequence.
     Unsupported(&'static str, &'static str),
-    /// Ignoring it leaves the broker less protected: the harmless values, what it protects, and
-    /// the consequence.
+    /// It is for logins, TLS, listeners or definitions, and cannot be ignored: the harmless values,
+    /// what it protects, and the consequence.
     Unprotected(&'static str, Protected, &'static str),
 }
 

@@ -121,7 +121,7 @@ fn settings_are_applied_in_rabbitmqs_notation() {
         ),
         ("log.console.level = notice", ""),
         (
-            "log.console.level = alert\nlog.file.level = debug",
+            "log.console.level = alert\nlog.default.level = debug",
             "log.level = error",
         ),
         ("loopback_users.guest = False", "auth.loopback_users = []"),
@@ -412,10 +412,20 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
         ("auth_oauth2.https.crl_check = true", false),
         ("default_password = pw", true),
         ("default_users.app.password = pw", true),
-        ("default_users.app.password = pw\ndefault_pass = own", false),
+        ("default_users.app.password = pw\ndefault_pass = own", true),
+        ("listeners.tpc.default = 5673", true),
+        ("definitions.local.file = /d.json", true),
+        ("definitions.https.url = https://example.org/d.json", false),
     ] {
         assert_eq!(conf(text).severities(), [is_error], "{text}");
     }
+}
+
+#[test]
+fn the_level_of_the_log_file_leaves_the_console_alone() {
+    let setup = conf("log.console = true\nlog.file.level = error");
+    assert_eq!(setup.changed(), "");
+    assert_eq!(setup.severities(), [false]);
 }
 
 #[test]
@@ -464,7 +474,7 @@ fn erlang_files_and_missing_plugins_are_reported() {
     let setup = conf("")
         .file(
             "advanced.config",
-            "% ssl_options\n[{rabbit, [{heartbeat, 5}]}].",
+            "% ssl_options\n[{rabbit, [{log_levels, [{connection, error}]}]}].",
         )
         .file("enabled_plugins", "[rabbitmq_management,rabbitmq_stomp].");
     assert_eq!(setup.severities(), [false, false]);
@@ -472,16 +482,44 @@ fn erlang_files_and_missing_plugins_are_reported() {
     assert!(
         findings[0]
             .text
-            .contains("advanced.config: the file is not read")
+            .contains("advanced.config:2:1: log_levels of rabbit is not read")
     );
     assert!(findings[1].text.contains("rabbitmq_stomp is not available"));
 }
 
 #[test]
-fn an_erlang_setting_is_an_error_only_if_ignoring_it_opens_the_broker() {
+fn simple_erlang_values_are_lines_of_rabbitmq_conf() {
+    let text = r#"[{rabbit, [{default_user, <<"app">>}, {default_pass, <<"<p w>"/utf8>>},
+                            {heartbeat, 5}, {consumer_timeout, undefined}]},
+                   {rabbitmq_management, [{load_definitions, "/d.json"}]}]."#;
+    for name in ["rabbitmq.config", "advanced.config"] {
+        let setup = conf("heartbeat = 1").file(name, text);
+        let settings = setup.loaded().settings;
+        assert_eq!(settings.auth.default_user, "app");
+        assert_eq!(settings.auth.default_password.reveal(), "<p w>");
+        assert_eq!(settings.limits.heartbeat.as_ms(), Some(5000));
+        assert_eq!(settings.definitions.path, Some(PathBuf::from("/d.json")));
+        assert!(setup.changed().contains("quorum.consumer_timeout = off"));
+        assert!(setup.severities().is_empty());
+    }
+    let replaced = conf("").file("rabbitmq.config", text);
+    let named = replaced.path("rabbitmq.conf").display().to_string();
+    assert_eq!(
+        replaced.variable("RABBITMQ_CONFIG_FILE", &named).changed(),
+        ""
+    );
+
+    let many = format!("[{{rabbit, [{}]}}].", "{a, 1},".repeat(4097));
+    let error = conf("").file("advanced.config", &many).error();
+    assert!(error.contains("more than 4096 settings"), "{error}");
+}
+
+#[test]
+fn unread_erlang_settings_for_logins_tls_listeners_and_definitions_are_errors() {
     for (application, setting, is_error) in [
-        ("rabbit", r#"default_user, <<"app">>"#, true),
-        ("rabbit", r#"default_pass, <<"hunter2">>"#, true),
+        ("rabbit", r#"default_user, <<"a\"pp">>"#, true),
+        ("rabbit", r#"default_pass, <<"hunter2$(x)">>"#, true),
+        ("rabbit", r#"default_pass, {encrypted, "hunter2"}"#, true),
         ("rabbit", r#"default_pass, <<"guest">>"#, false),
         ("rabbit", r#"loopback_users, [<<"monitor">>]"#, true),
         ("rabbit", r#"loopback_users, [<<"guest">>]"#, false),
@@ -489,14 +527,22 @@ fn an_erlang_setting_is_an_error_only_if_ignoring_it_opens_the_broker() {
         ("rabbit", r#"tcp_listeners, [{"127.0.0.1", 5672}]"#, true),
         ("rabbit", "tcp_listeners, []", true),
         ("rabbit", "tcp_listeners, [5672]", false),
+        ("rabbit", r#"tcp_listeners, [{"::", 5672}]"#, false),
+        ("rabbit", "tcp_listeners, [5672, 5673]", true),
+        ("rabbit", "ssl_listeners, [5671]", true),
+        ("rabbit", "ssl_listeners, []", false),
         ("rabbit", "auth_backends, [{ldap, internal}]", true),
-        ("rabbit", "auth_backends, [ldap, internal]", false),
+        ("rabbit", "auth_backends, [ldap, internal]", true),
+        ("rabbit", "auth_backends, [internal]", false),
+        ("rabbit", "auth_mechanisms, ['PLAIN', 'EXTERNAL']", true),
         ("rabbit", "auth_mechanisms, ['EXTERNAL']", true),
         ("rabbit", "auth_mechanisms, ['PLAIN']", false),
         ("rabbit", "ssl_options, [{verify, verify_peer}]", false),
         ("rabbitmq_management", "listener, [{ssl, true}]", true),
         ("rabbitmq_management", "listener, [{port, 15672}]", false),
-        ("rabbitmq_management", r#"load_definitions, "/d""#, true),
+        ("rabbitmq_management", r#"load_definitions, "/\d""#, true),
+        ("rabbitmq_management", "load_definitions, none", false),
+        ("rabbitmq_auth_backend_ldap", "port, 389", false),
         ("rabbitmq_mqtt", r#"default_user, <<"app">>"#, false),
     ] {
         let text = format!("[{{{application}, [\n{{{setting}}}]}}].");
@@ -508,7 +554,16 @@ fn an_erlang_setting_is_an_error_only_if_ignoring_it_opens_the_broker() {
             assert!(!error.contains("hunter2"), "{error}");
         }
     }
-    let text = r#"[{rabbit, [{default_pass, <<"pw">>}]}]."#;
+    let ldap = "auth_backends.1 = ldap\nauth_ldap.servers.1 = a.example\n\
+                auth_ldap.user_dn_pattern = cn=${username},dc=example";
+    let query = "[{rabbitmq_auth_backend_ldap, [{vhost_access_query, {constant, false}}]}].";
+    let errors = conf(ldap)
+        .file("advanced.config", query)
+        .loaded()
+        .security_errors();
+    assert!(errors.concat().contains("vhost_access_query"), "{errors:?}");
+
+    let text = r#"[{rabbit, [{default_pass, {encrypted, "pw"}}]}]."#;
     let replaced = conf("").file("advanced.config", text);
     let replaced = replaced.variable("RABBITMQ_DEFAULT_PASS", "own");
     assert_eq!(replaced.severities(), [false]);
@@ -520,7 +575,7 @@ fn the_default_prefetch_is_applied_in_erlangs_syntax() {
     let alone = file("[{rabbit, [\n{default_consumer_prefetch, {false, 250}} % why\n]}].");
     assert_eq!(alone.changed(), "limits.default_prefetch = 250");
     assert!(alone.severities().is_empty());
-    let off = file("[{rabbit, [{default_consumer_prefetch,{false,0}}, {heartbeat, 5}]}].");
+    let off = file("[{rabbit, [{default_consumer_prefetch,{false,0}}, {log, []}]}].");
     assert_eq!(off.changed(), "");
     assert_eq!(off.severities(), [false]);
     assert_eq!(

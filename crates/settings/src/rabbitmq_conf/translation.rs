@@ -22,7 +22,7 @@ use crate::layer::{self, Layer, LayerSource};
 const OVERRIDDEN: ConfOutcome = ConfOutcome::Irrelevant("another setting takes precedence");
 
 /// Pairs of keys for the same setting, where the first wins regardless of their order.
-const PRECEDENCE: [(&str, &str); 6] = [
+const PRECEDENCE: [(&str, &str); 4] = [
     (
         "vm_memory_high_watermark.absolute",
         "vm_memory_high_watermark.relative",
@@ -30,8 +30,6 @@ const PRECEDENCE: [(&str, &str); 6] = [
     ("disk_free_limit.absolute", "disk_free_limit.relative"),
     ("connection_max", "ranch_connection_max"),
     ("log.console.level", "log.default.level"),
-    ("log.console.level", "log.file.level"),
-    ("log.default.level", "log.file.level"),
 ];
 
 /// The state of the translation. Entries are referred to by their index.

@@ -195,7 +195,7 @@ pub(super) const RULES: Table = &[
         Rule::Value("node.default_queue_type", values::queue_type),
     ),
     (
-        "log.console.level log.default.level log.file.level",
+        "log.console.level log.default.level",
         Rule::Value("log.level", values::level),
     ),
     (

@@ -1,4 +1,4 @@
-//! Keys that ask for a protection which the broker lacks.
+//! Keys for logins, TLS, listeners and definitions that the broker does not apply.
 
 use super::{Rule, Table};
 use crate::rabbitmq_conf::protection::Protected;
@@ -8,7 +8,7 @@ pub(super) const RULES: Table = &[
         "default_users.** default_username default_password default_user.** default_pass.**",
         Rule::Unprotected(
             "",
-            Protected::FirstUser,
+            Protected::Broker,
             "this login is not created; set `default_user` and `default_pass`, or use a \
              definitions file",
         ),
@@ -60,3 +60,14 @@ pub(super) const RULES: Table = &[
         ),
     ),
 ];
+
+/// The keys of these subjects that no other table has, such as misspelt ones.
+pub(super) const UNKNOWN: Table = &[(
+    "listeners.** definitions.** auth_backends auth_backends.** auth_mechanisms \
+     default_permissions default_permissions.** default_user_tags",
+    Rule::Unprotected(
+        "",
+        Protected::Broker,
+        "this key for logins, listeners or definitions is unknown",
+    ),
+)];

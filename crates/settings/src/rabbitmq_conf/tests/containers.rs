@@ -66,6 +66,23 @@ fn a_clients_variables_beside_those_of_rabbitmqs_image_are_ignored() {
 }
 
 #[test]
+fn bitnamis_variables_for_listeners_and_logins_are_errors_unless_they_hold() {
+    for (name, value, is_error) in [
+        ("RABBITMQ_NODE_PORT_NUMBER", "5672", false),
+        ("RABBITMQ_NODE_PORT_NUMBER", "5673", true),
+        ("RABBITMQ_MANAGEMENT_PORT_NUMBER", "15672", false),
+        ("RABBITMQ_MANAGEMENT_PORT_NUMBER", "8080", true),
+        ("RABBITMQ_MANAGEMENT_BIND_IP", "0.0.0.0", false),
+        ("RABBITMQ_MANAGEMENT_BIND_IP", "127.0.0.1", true),
+        ("RABBITMQ_ENABLE_LDAP", "no", false),
+        ("RABBITMQ_ENABLE_LDAP", "yes", true),
+    ] {
+        let errors = conf("").variable(name, value).loaded().security_errors();
+        assert_eq!(errors.concat().contains(name), is_error, "{name}={value}");
+    }
+}
+
+#[test]
 fn service_links_are_no_settings() {
     let mut setup = conf("");
     for service in ["RABBITMQ", "RABBITMQ_NODE", "SLUICEMQ__A"] {
