@@ -85,7 +85,8 @@ policies: {}
 # a file takes a new value without a restart.
 policySecret: ""
 
-# Additional environment variables for the broker's container.
+# Additional environment variables for the broker's container. Each replaces the chart's variable of
+# the same name.
 extraEnvVars: []
 # Additional volumes of the pod, and their mounts in the broker's container: for example a private CA
 # of a shovel or a login back end. The names data, configuration, policies and tls are taken.

@@ -109,63 +109,13 @@ spec:
             - secretRef: {name: {{ . | quote }}}
           {{- end }}
           env:
-            - {name: RABBITMQ_DEFAULT_USER, value: {{ include "sluicemq.string" $auth.username }}}
-            - name: RABBITMQ_DEFAULT_PASS
-              valueFrom:
-                secretKeyRef:
-                  name: {{ include "sluicemq.string" ($auth.existingPasswordSecret | default $name) }}
-                  key: {{ include "sluicemq.string" $auth.existingSecretPasswordKey }}
-            {{- if $clustered }}
-            # From a ConfigMap, so that scaling restarts no pod.
-            - name: SLUICEMQ__CLUSTER__NODES
-              valueFrom:
-                configMapKeyRef: {name: {{ $name }}-nodes, key: nodes}
-            - {name: SLUICEMQ__CLUSTER__TARGET_NODES_FILE, value: /etc/sluicemq-nodes/nodes}
-            {{- if eq $zoneSource "label" }}
-            - name: SLUICEMQ__NODE__ZONE
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- /* Server-side apply refuses a repeated name, so extraEnvVars replaces ours. */}}
+            {{- $replaced := dict }}
+            {{- range .Values.extraEnvVars }}{{ $_ := set $replaced (toString .name) true }}{{ end }}
+            {{- range include "sluicemq.brokerVariables" . | fromYamlArray }}
+            {{- if not (hasKey $replaced .name) }}
+            - {{ toJson . }}
             {{- end }}
-            - {name: SLUICEMQ__LISTENERS__CLUSTER, value: "{{ $ports.dist }}"}
-            - name: SLUICEMQ__CLUSTER__SECRET
-              valueFrom:
-                secretKeyRef:
-                  name: {{ include "sluicemq.string" ($auth.existingErlangSecret | default $name) }}
-                  key: {{ include "sluicemq.string" $auth.existingSecretErlangKey }}
-            {{- if or $auth.existingSecretPreviousErlangKey (include "sluicemq.text" $auth.previousErlangCookie) }}
-            - name: SLUICEMQ__CLUSTER__PREVIOUS_SECRET
-              valueFrom:
-                secretKeyRef:
-                  name: {{ include "sluicemq.string" (and $auth.existingSecretPreviousErlangKey $auth.existingErlangSecret | default $name) }}
-                  key: {{ include "sluicemq.string" ($auth.existingSecretPreviousErlangKey | default "previous-erlang-cookie") }}
-                  # The key is removed before the last pod that names it is replaced.
-                  optional: {{ not $auth.existingSecretPreviousErlangKey }}
-            {{- end }}
-            {{- end }}
-            - {name: SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT, value: "{{ include "sluicemq.drainSeconds" . }}s"}
-            - {name: SLUICEMQ__LISTENERS__AMQP, value: "{{ $ports.amqp }}"}
-            - {name: SLUICEMQ__LISTENERS__MANAGEMENT, value: "{{ $ports.manager }}"}
-            - {name: SLUICEMQ__LISTENERS__METRICS, value: "{{ $ports.metrics }}"}
-            - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
-            - {name: SLUICECTL_HEALTH_URL, value: "http://127.0.0.1:{{ $ports.metrics }}"}
-            - {name: SLUICEMQ__POLICIES__PATH, value: /etc/sluicemq-policies}
-            {{- if include "sluicemq.startsWithLastGood" . }}
-            - {name: SLUICEMQ__POLICIES__START_WITH_LAST_GOOD, value: "true"}
-            {{- end }}
-            {{- if include "sluicemq.maySet" (list . "management" "metrics_trusted_networks") }}
-            - {name: SLUICEMQ__MANAGEMENT__METRICS_TRUSTED_NETWORKS, value: {{ include "sluicemq.metricsTrustedNetworks" . | quote }}}
-            {{- end }}
-            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.maySet" (list . "auth" "guest_from_private_networks")) }}
-            - {name: SLUICEMQ__AUTH__GUEST_FROM_PRIVATE_NETWORKS, value: "true"}
-            {{- end }}
-            {{- if $auth.tls.enabled }}
-            - {name: SLUICEMQ__LISTENERS__AMQPS, value: "{{ $ports.amqpTls }}"}
-            - {name: SLUICEMQ__LISTENERS__MANAGEMENT_TLS, value: "{{ $ports.managerTls }}"}
-            - {name: SLUICEMQ__TLS__CERTIFICATE, value: /etc/sluicemq-tls/tls.crt}
-            - {name: SLUICEMQ__TLS__PRIVATE_KEY, value: /etc/sluicemq-tls/tls.key}
-            {{- end }}
-            {{- with include "sluicemq.unknownKeysVariable" . }}
-            {{ . }}
             {{- end }}
             {{- with .Values.extraEnvVars }}
             {{- include "sluicemq.environment" . | nindent 12 }}
@@ -266,3 +216,70 @@ spec:
         resources:
           requests: {storage: {{ include "sluicemq.string" .Values.persistence.size }}}
   {{- end }}
+
+{{- /* The variables that the chart gives the broker, as a list. */}}
+{{- define "sluicemq.brokerVariables" }}
+{{- $name := include "sluicemq.fullname" . }}
+{{- $ports := .Values.service.ports }}
+{{- $auth := .Values.auth }}
+{{- $clustered := gt (int .Values.replicaCount) 1 }}
+{{- $zoneSource := include "sluicemq.zoneSource" . }}
+            - {name: RABBITMQ_DEFAULT_USER, value: {{ include "sluicemq.string" $auth.username }}}
+            - name: RABBITMQ_DEFAULT_PASS
+              valueFrom:
+                secretKeyRef:
+                  name: {{ include "sluicemq.string" ($auth.existingPasswordSecret | default $name) }}
+                  key: {{ include "sluicemq.string" $auth.existingSecretPasswordKey }}
+            {{- if $clustered }}
+            # From a ConfigMap, so that scaling restarts no pod.
+            - name: SLUICEMQ__CLUSTER__NODES
+              valueFrom:
+                configMapKeyRef: {name: {{ $name }}-nodes, key: nodes}
+            - {name: SLUICEMQ__CLUSTER__TARGET_NODES_FILE, value: /etc/sluicemq-nodes/nodes}
+            {{- if eq $zoneSource "label" }}
+            - name: SLUICEMQ__NODE__ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- end }}
+            - {name: SLUICEMQ__LISTENERS__CLUSTER, value: "{{ $ports.dist }}"}
+            - name: SLUICEMQ__CLUSTER__SECRET
+              valueFrom:
+                secretKeyRef:
+                  name: {{ include "sluicemq.string" ($auth.existingErlangSecret | default $name) }}
+                  key: {{ include "sluicemq.string" $auth.existingSecretErlangKey }}
+            {{- if or $auth.existingSecretPreviousErlangKey (include "sluicemq.text" $auth.previousErlangCookie) }}
+            - name: SLUICEMQ__CLUSTER__PREVIOUS_SECRET
+              valueFrom:
+                secretKeyRef:
+                  name: {{ include "sluicemq.string" (and $auth.existingSecretPreviousErlangKey $auth.existingErlangSecret | default $name) }}
+                  key: {{ include "sluicemq.string" ($auth.existingSecretPreviousErlangKey | default "previous-erlang-cookie") }}
+                  # The key is removed before the last pod that names it is replaced.
+                  optional: {{ not $auth.existingSecretPreviousErlangKey }}
+            {{- end }}
+            {{- end }}
+            - {name: SLUICEMQ__SHUTDOWN__DRAIN_TIMEOUT, value: "{{ include "sluicemq.drainSeconds" . }}s"}
+            - {name: SLUICEMQ__LISTENERS__AMQP, value: "{{ $ports.amqp }}"}
+            - {name: SLUICEMQ__LISTENERS__MANAGEMENT, value: "{{ $ports.manager }}"}
+            - {name: SLUICEMQ__LISTENERS__METRICS, value: "{{ $ports.metrics }}"}
+            - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
+            - {name: SLUICECTL_HEALTH_URL, value: "http://127.0.0.1:{{ $ports.metrics }}"}
+            - {name: SLUICEMQ__POLICIES__PATH, value: /etc/sluicemq-policies}
+            {{- if include "sluicemq.startsWithLastGood" . }}
+            - {name: SLUICEMQ__POLICIES__START_WITH_LAST_GOOD, value: "true"}
+            {{- end }}
+            {{- if include "sluicemq.maySet" (list . "management" "metrics_trusted_networks") }}
+            - {name: SLUICEMQ__MANAGEMENT__METRICS_TRUSTED_NETWORKS, value: {{ include "sluicemq.metricsTrustedNetworks" . | quote }}}
+            {{- end }}
+            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.maySet" (list . "auth" "guest_from_private_networks")) }}
+            - {name: SLUICEMQ__AUTH__GUEST_FROM_PRIVATE_NETWORKS, value: "true"}
+            {{- end }}
+            {{- if $auth.tls.enabled }}
+            - {name: SLUICEMQ__LISTENERS__AMQPS, value: "{{ $ports.amqpTls }}"}
+            - {name: SLUICEMQ__LISTENERS__MANAGEMENT_TLS, value: "{{ $ports.managerTls }}"}
+            - {name: SLUICEMQ__TLS__CERTIFICATE, value: /etc/sluicemq-tls/tls.crt}
+            - {name: SLUICEMQ__TLS__PRIVATE_KEY, value: /etc/sluicemq-tls/tls.key}
+            {{- end }}
+            {{- with include "sluicemq.unknownKeysVariable" . }}
+            {{ . }}
+            {{- end }}
+{{- end }}
