@@ -30,13 +30,13 @@ jobs:
         DOCKER_HOST: unix:///run/no-engine.sock
     steps:
       - run: find /unused -mindepth 2 -delete
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The upgrade test builds the previous release.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 26
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
@@ -53,13 +53,13 @@ jobs:
     runs-on: ubuntu-24.04
     container: rust:1.100-bookworm # The packages need its C library or a later one.
     steps:
-      - uses: actions/checkout@v4
-      - uses: azure/setup-helm@v4
+      - uses: actions/checkout@v7
+      - uses: azure/setup-helm@v5
       - run: .ci/prepare release
       - run: config/packaging/release --tag "$GITHUB_REF_NAME" --image "$IMAGE" --output target/release-files
         env:
           IMAGE: ${{ vars.IMAGE }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-files
           path: target/release-files
@@ -73,7 +73,7 @@ jobs:
           - {architecture: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: integration-tests/run --only setup # The client that tests the image.
       - run: .ci/publish image "$GITHUB_REF_NAME" ${{ matrix.architecture }}
         env:
@@ -87,8 +87,8 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           name: release-files
           path: target/release-files
