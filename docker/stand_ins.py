@@ -11,14 +11,21 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-# busybox:glibc has only these parts of glibc. It lacks libdl, librt and libgcc_s.
-BASE_LIBRARIES = [
-    "ld-linux*.so.*",
-    "libc.so.*",
-    "libm.so.*",
-    "libnss_*.so.*",
-    "libpthread.so.*",
-    "libresolv.so.*",
+# What Debian's slim images keep dpkg from installing.
+SLIM_RULES = [
+    "path-exclude=/usr/share/doc/*",
+    "path-include=/usr/share/doc/*/copyright",
+    "path-exclude=/usr/share/info/*",
+    "path-exclude=/usr/share/lintian/*",
+    "path-exclude=/usr/share/locale/*",
+    "path-exclude=/usr/share/man/*",
+]
+# Debian's images keep no caches of apt.
+APT_OPTIONS = [
+    'Acquire::Languages "none"',
+    'Dir::Cache::pkgcache ""',
+    'Dir::Cache::srcpkgcache ""',
+    'DPkg::Post-Invoke { "rm -f /var/cache/apt/archives/*.deb"; }',
 ]
 # rust:slim is Debian's essential packages and the last three. Selecting usr-is-merged, where the
 # release has it, keeps apt from choosing usrmerge, which brings all of Perl.
@@ -39,23 +46,18 @@ class UnavailableError(Exception):
     """This machine cannot provide the packages or tools for a stand-in."""
 
 
-def make_base(root: Path) -> list[str]:
-    """Fills a new directory like busybox:glibc. Returns the image's environment."""
-    for name in ["bin", "dev", "etc", "lib", "proc", "sys", "tmp", "usr/bin", "var"]:
-        (root / name).mkdir(parents=True)
-    (root / "tmp").chmod(0o1777)
-    (root / "lib64").symlink_to("lib")
-    with tempfile.TemporaryDirectory(dir=root.parent) as directory:
-        archives, unpacked = Path(directory), Path(directory) / "unpacked"
-        _apt_get(archives, "download", "libc6", "busybox")
-        _unpack(archives, unpacked)
-        libraries = next(unpacked.rglob("libc.so.6")).parent
-        for pattern in BASE_LIBRARIES:
-            for library in libraries.glob(pattern):
-                shutil.copy(library, root / "lib")
-        shutil.copy(next(unpacked.glob("**/bin/busybox")), root / "bin")
-    for applet in set(_output(root, str(root / "bin" / "busybox"), "--list").split()) - {"busybox"}:
-        (root / "bin" / applet).symlink_to("busybox")
+def make_base(archive: Path, suite: str) -> list[str]:
+    """Writes a tar archive like debian:SUITE-slim. Returns the image's environment."""
+    if not shutil.which("mmdebstrap"):
+        raise UnavailableError("mmdebstrap is not installed")
+    options = [f"--dpkgopt={rule}" for rule in [*SLIM_RULES, "force-unsafe-io"]]
+    options += [f"--aptopt={option}" for option in APT_OPTIONS]
+    try:
+        _output(archive.parent, "mmdebstrap", "--variant=minbase", *options, suite, str(archive))
+    except RuntimeError as error:
+        if os.geteuid() == 0:
+            raise
+        raise UnavailableError("mmdebstrap needs root or user namespaces") from error
     return [PATH]
 
 
