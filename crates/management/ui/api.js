@@ -1,6 +1,9 @@
 // The broker's HTTP API: who is logged in, how names become paths, and refusals as errors.
 // Knows nothing of pages.
 
+import { explain } from './reasons.js';
+import { parseJson } from './values.js';
+
 const STORED_LOGIN = 'sluicemq.login';
 /** The API's word for a wrong login; what a user may not do is `not_authorised`. */
 const LOGIN_REFUSED = 'not_authorized';
@@ -8,8 +11,7 @@ const LOGIN_REFUSED = 'not_authorized';
 /** What the API does not do, and its reason. */
 export class Refusal extends Error {
   constructor(status, answer) {
-    const reason = answer?.reason ?? `The request failed with HTTP status ${status}`;
-    super(typeof reason === 'string' ? reason : JSON.stringify(reason));
+    super(answer?.reason ?? `The request failed with HTTP status ${status}`);
     this.status = status;
     this.kind = answer?.error;
   }
@@ -18,6 +20,9 @@ export class Refusal extends Error {
     return this.kind === LOGIN_REFUSED;
   }
 }
+
+/** A refusal of what was typed, before the broker is asked. */
+export const invalid = (reason) => new Refusal(0, { reason });
 
 export const isLoggedIn = () => sessionStorage.getItem(STORED_LOGIN) !== null;
 
@@ -64,10 +69,20 @@ export const put = (path, body = {}) => ask('PUT', path, body);
 export const post = (path, body = {}) => ask('POST', path, body);
 export const remove = (path, headers, body) => ask('DELETE', path, body, headers);
 
-const ask = async (method, path, body, headers) =>
-  parsed(await askForText(method, path, body && JSON.stringify(body), headers));
+let changes = 0;
 
-/** Sends and returns the text as it is, which keeps integers that JavaScript would round. */
+/** How many requests of this tab may have changed something. */
+export const changeCount = () => changes;
+
+async function ask(method, path, body, headers) {
+  try {
+    return parsed(await askForText(method, path, body && JSON.stringify(body), headers));
+  } finally {
+    changes += method === 'GET' || body?.dry_run ? 0 : 1;
+  }
+}
+
+/** Sends and returns the text as it is. */
 export async function askForText(method, path, body, otherHeaders) {
   await renewLogin();
   return send(method, path, body, { ...otherHeaders, authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' });
@@ -101,7 +116,9 @@ async function begin(path, request) {
     throw new Refusal(0, { reason: 'The broker cannot be reached' });
   });
   if (!answer.ok) {
-    throw new Refusal(answer.status, parsed(await textOf(answer)));
+    const { error, reason } = parsed(await textOf(answer)) ?? {};
+    const subject = { names: path.split('?')[0].split('/').map(decodeURIComponent), to: parsed(request.body)?.to };
+    throw new Refusal(answer.status, { error, reason: reason && explain(reason, subject) });
   }
   return answer;
 }
@@ -112,7 +129,7 @@ const textOf = (answer) => answer.text().catch(() => {
 
 function parsed(text) {
   try {
-    return JSON.parse(text);
+    return parseJson(text);
   } catch {
     // Many answers are empty, and a proxy's are its own.
     return undefined;

@@ -2,6 +2,7 @@
 
 import { path, post, remove } from './api.js';
 import { link } from './elements.js';
+import { withNames } from './figures.js';
 import { action, form } from './parts.js';
 import { column, columns, list } from './table.js';
 
@@ -22,9 +23,11 @@ export function bindingsList(caption, from) {
 
 function unbind(name, binding) {
   const { source, routing_key: key, destination } = binding;
-  const which = `${destination} from ${source} with routing key "${key}"`;
+  const which = withNames`${destination} from ${source} with routing key "${key}"`;
+  // A browser would take these keys for steps between folders, so the API also knows them with a tilde.
+  const segment = ['.', '..'].includes(name) ? `${name}~` : name;
   return source === '' ? 'default binding'
-    : action('Unbind', `Unbind ${which}`, `Unbind ${which}?`, () => remove(bindingPath(binding) + path`/${name}`));
+    : action('Unbind', `Unbind ${which}`, `Unbind ${which}?`, () => remove(bindingPath(binding) + path`/${segment}`));
 }
 
 /** A form for a binding of which one end is known; it asks for the other. */

@@ -1,6 +1,8 @@
 // Elements of a page, made and brought up to date. The one place that writes to the document, and
 // it writes text only: names come from strangers. Knows nothing of the broker.
 
+import { visible } from './figures.js';
+
 /** An element; functions among the properties become handlers, what is `false` or missing is left out. */
 export function element(name, properties = {}, ...children) {
   return filled(document.createElement(name), properties, children);
@@ -27,7 +29,7 @@ const inOrder = (child) =>
 
 /** A link to a page of ours: the text, then the parts of the address. */
 export function link(text, ...route) {
-  return element('a', { href: `#/${route.map(encodeURIComponent).join('/')}` }, text);
+  return element('a', { href: `#/${route.map(encodeURIComponent).join('/')}` }, visible(text));
 }
 
 /** Shows other children, and changes only what differs: focus, selection and scrolling stay. */

@@ -3,15 +3,19 @@
 import { get, path, post, put, remove } from './api.js';
 import { bindForm, bindingsList, exchangeLink } from './bindings.js';
 import { exchangeBadges } from './components/badges.js';
-import { formButton } from './components/form-dialog.js';
+import { formButton, requireNewName } from './components/form-dialog.js';
 import { exchangeChart, historyQuery } from './components/history.js';
 import { card, loaded } from './components/layout.js';
 import { delayedMessages } from './components/message-browser.js';
 import { element, link } from './elements.js';
+import { withNames } from './figures.js';
 import { publishForm } from './messages.js';
 import { action, bareForm, facts, fields, live } from './parts.js';
 import { column, columns, list, number, table, traffic } from './table.js';
 import { vhostField } from './vhosts.js';
+
+/** These exchanges cannot be deleted. */
+const isBuiltIn = ({ name }) => name === '' || name.startsWith('amq.');
 
 export function exchangesPage() {
   const exchanges = list('Exchanges', 'exchanges', [
@@ -38,6 +42,7 @@ export function exchangesPage() {
     ['internal', 'Internal', { type: 'checkbox' }],
     ['arguments', 'Arguments (JSON)', { json: true, placeholder: '{"alternate-exchange": "unrouted"}' }],
   ], async ({ vhost, name, ...declaration }) => {
+    await requireNewName(path`exchanges/${vhost}`, 'exchange', name);
     await put(path`exchanges/${vhost}/${name}`, declaration);
     return { notice: `Exchange ${name} declared`, next: `#/${path`exchanges/${vhost}/${name}`}` };
   });
@@ -53,9 +58,9 @@ export function exchangePage(vhost, name) {
     bindings('destination', 'Bindings to this exchange'),
     bindForm('Add a binding from this exchange', { vhost, source: name }),
   ];
-  const actions = name === '' ? [] : [
+  const actions = isBuiltIn({ name }) ? [] : [
     action('Delete', `Delete exchange ${name}`,
-      `Delete the exchange "${name}" in "${vhost}" with all its bindings?`, () => remove(own), '#/exchanges'),
+      withNames`Delete the exchange "${name}" in "${vhost}" with all its bindings?`, () => remove(own), '#/exchanges'),
   ];
   return {
     title: name || '(default)',

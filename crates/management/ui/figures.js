@@ -4,7 +4,10 @@ const NUMBER = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const SMALL_NUMBER = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
 const NONE = '–';
 
-export const count = (number) => (Number.isFinite(number) ? NUMBER.format(number) : NONE);
+const isKnown = (number) => Number.isFinite(number?.valueOf());
+
+/** An `ExactInteger` is formatted from its digits. */
+export const count = (number) => (isKnown(number) ? NUMBER.format(String(number)) : NONE);
 
 export function rate(perSecond) {
   if (!Number.isFinite(perSecond)) {
@@ -14,7 +17,7 @@ export function rate(perSecond) {
 }
 
 export function bytes(number) {
-  if (!Number.isFinite(number)) {
+  if (!isKnown(number)) {
     return NONE;
   }
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -25,7 +28,7 @@ export function bytes(number) {
 export const byteRate = (perSecond) => (Number.isFinite(perSecond) ? `${bytes(perSecond)}/s` : NONE);
 
 export function duration(ms) {
-  if (!Number.isFinite(ms)) {
+  if (!isKnown(ms)) {
     return NONE;
   }
   const seconds = Math.floor(ms / 1000);
@@ -42,13 +45,29 @@ export const time = (moment) => new Date(moment).toLocaleString();
 /** A field of the API as a title: `auto_delete` is `Auto delete`. */
 export const titleOf = (field) => field[0].toUpperCase() + field.slice(1).replaceAll(/[_-]/g, ' ');
 
+/**
+ * A name in which nothing is invisible: spaces at its ends or in a row are marked, and other blank
+ * characters are escaped.
+ * @param {string} name
+ */
+export const visible = (name) => name
+  .replace(/[^\S ]|[\p{Cc}\u200b\u2060\u2423]/gu, (blank) => (blank === '\n' ? '\\n' : `\\u{${blank.charCodeAt(0).toString(16)}}`))
+  .replace(/^ +| {2,}| $/g, (spaces) => '\u2423'.repeat(spaces.length));
+
+/**
+ * A text with names in it: withNames`Delete "${queue}"?`.
+ * @param {TemplateStringsArray} words
+ * @param {unknown[]} names
+ */
+export const withNames = (words, ...names) => String.raw({ raw: words }, ...names.map((name) => visible(String(name))));
+
 /** Any value of the API as text. */
 export function text(value) {
   if (typeof value === 'boolean') {
     return value ? 'yes' : 'no';
   }
   if (typeof value === 'string') {
-    return value || NONE;
+    return visible(value) || NONE;
   }
   const written = typeof value === 'object' ? JSON.stringify(value) : String(value ?? '');
   return ['', 'null', '{}', '[]'].includes(written) ? NONE : written;

@@ -1,10 +1,11 @@
 // What pages are made of: parts that are read anew, forms, and buttons that act.
 // Knows that the API refuses, not what it is asked.
 
-import { Refusal } from './api.js';
+import { Refusal, invalid } from './api.js';
 import { confirmed } from './components/dialog.js';
 import { element, show } from './elements.js';
-import { text, titleOf } from './figures.js';
+import { count, text, titleOf, visible } from './figures.js';
+import { EXAMPLES, ExactInteger, parseAmount, parseJson, writeAmount } from './values.js';
 
 /**
  * A part of a page that is read anew every few seconds: `draw` makes its elements of what `read`
@@ -57,17 +58,18 @@ export function moveOn(next) {
 
 /**
  * A button that asks `question` first, since what it does cannot be undone. `label` names its object
- * for those who do not see the row around it; `next` is the page to go to afterwards.
+ * for those who do not see the row around it; `next` is the page to go to afterwards. A question
+ * that states a count is a function, which reads that count anew.
  */
 export function action(caption, label, question, act, next) {
   const onclick = async () => {
-    if (!(await confirmed(question, caption))) {
-      return;
-    }
     try {
+      if (!(await confirmed(typeof question === 'function' ? await question() : question, caption))) {
+        return;
+      }
       await act();
       moveOn(next);
-      tell(`${label}: done`);
+      tell(`${visible(label)}: done`);
     } catch (error) {
       tell(refused(error).textContent, true);
     }
@@ -77,21 +79,23 @@ export function action(caption, label, question, act, next) {
 
 /**
  * A form that opens under its title. Fields are `[name, label, options]`, where options are the
- * attributes of the input, `choices` of a select, or `json` for a value written as JSON. `submit` gets
- * their values by name and answers what to say, or elements to show.
+ * attributes of the input, `choices` of a select, `json` for a JSON object, or the `unit` of a number.
+ * `submit` gets their values by name and answers what to say, or elements to show.
  */
 export const form = (title, caption, fields, submit) =>
   element('details', { class: 'card' }, element('summary', {}, title), bareForm(caption, fields, submit));
 
 /**
  * The form without a title. Further options of a field are `help`, a line below it, and `control`,
- * an editor that takes the place of the input. With several captions, `submit` also gets the pressed one.
+ * an editor that takes the place of the input. `submit` also gets the pressed caption, and a function
+ * that says something while it works.
  */
 export function bareForm(caption, fields, submit) {
   const outcome = element('div', { role: 'status' });
   const inputs = fields.map(([name, label, options = {}]) => [name, label, options, input(name, options)]);
   const rows = inputs.map(([, label, options, input]) => (options.control ? input : element('div', { class: 'field' },
     element('label', { class: options.type === 'checkbox' && 'check' }, `${label} `, input),
+    options.unit && amountHint(input, options.unit),
     options.help && element('small', {}, options.help))));
   const onsubmit = async (event) => {
     event.preventDefault();
@@ -101,7 +105,7 @@ export function bareForm(caption, fields, submit) {
     outcome.ariaBusy = 'true';
     try {
       const values = Object.fromEntries(inputs.map(([name, ...field]) => [name, valueOf(...field)]));
-      const said = await submit(values, event.submitter?.textContent);
+      const said = await submit(values, event.submitter?.textContent, (words) => outcome.replaceChildren(words));
       outcome.replaceChildren(...[said].flat());
       moveOn();
     } catch (error) {
@@ -119,14 +123,14 @@ export function bareForm(caption, fields, submit) {
   return submitted;
 }
 
-function input(name, { choices, json, help, control, ...attributes }) {
+function input(name, { choices, json, help, control, unit, ...attributes }) {
   if (control) {
     return control.node;
   }
   if (choices) {
     const options = choices.map((choice) => {
       const [value, label] = [choice].flat();
-      return element('option', { value, selected: value === attributes.value }, label ?? value);
+      return element('option', { value, selected: value === attributes.value }, label ?? visible(String(value)));
     });
     return element('select', { name }, options);
   }
@@ -134,28 +138,71 @@ function input(name, { choices, json, help, control, ...attributes }) {
     const { value = '', ...others } = attributes;
     return element('textarea', { name, rows: 2, spellcheck: 'false', ...others }, value);
   }
-  return element('input', { name, autocomplete: 'off', ...attributes });
+  // A browser's field for numbers drops the letters that are typed into it, so that 1h would be 1.
+  const { type, min, max, ...others } = attributes;
+  return element('input', { name, autocomplete: 'off', ...(type === 'number' ? others : attributes) });
+}
+
+/** A line that says how a size or a duration is understood while it is typed. */
+export function amountHint(input, unit) {
+  const hint = element('small');
+  const update = () => {
+    const amount = parseAmount(input.value, unit);
+    const isBare = amount > 0 && String(amount) === input.value.trim();
+    hint.textContent = amount === undefined ? `Takes ${EXAMPLES[unit]}.` : `${count(amount)} ${unit}${isBare ? ` (${writeAmount(amount, unit)})` : ''}`;
+  };
+  input.addEventListener('input', update);
+  update();
+  return hint;
+}
+
+/** The integer that was typed into the field `label`. */
+export function typedAmount(label, typed, unit) {
+  const amount = parseAmount(typed, unit);
+  if (amount === undefined) {
+    throw invalid(`${label}: expected ${EXAMPLES[unit] ?? 'a whole number'} that fits into 64 bits, but found "${typed}".`);
+  }
+  return amount;
+}
+
+/** The JSON value that was typed into the field `label`. */
+export function typedJson(label, typed) {
+  let value;
+  try {
+    value = parseJson(typed);
+  } catch (error) {
+    throw invalid(`${label}: invalid JSON (${error.message}). Put keys and strings in double quotes.`);
+  }
+  // The broker would round an integer beyond 64 bits.
+  const check = (part) => (part instanceof ExactInteger ? typedAmount(label, part.digits)
+    : typeof part === 'object' && Object.values(part ?? {}).forEach(check));
+  check(value);
+  return value;
 }
 
 /** Numbers that are left out and empty JSON are `undefined`: the API then takes its defaults. */
-function valueOf(label, { type, json, control }, input) {
+function valueOf(label, { type, json, control, unit, min, max, value: initial }, input) {
   if (control) {
     return control.read();
   }
   if (type === 'checkbox') {
     return input.checked;
   }
-  if (type === 'number') {
-    return input.value === '' ? undefined : Number(input.value);
+  if (type !== 'number' && !json) {
+    // A field of one line cannot hold the line breaks of a stored value.
+    return typeof initial === 'string' && input.value === initial.replace(/[\r\n]/g, '') ? initial : input.value;
   }
-  if (!json) {
-    return input.value;
+  if (input.value.trim() === '') {
+    return undefined;
   }
-  try {
-    return input.value.trim() === '' ? undefined : JSON.parse(input.value);
-  } catch (error) {
-    throw new Refusal(0, { reason: `${label}: invalid JSON (${error.message})` });
+  const value = json ? typedJson(label, input.value) : typedAmount(label, input.value, unit);
+  if (json && !input.value.trim().startsWith('{')) {
+    throw invalid(`${label}: expected an object, such as {"name": "value"}.`);
   }
+  if (!json && (value < min || value > max)) {
+    throw invalid(`${label}: expected ${value < min ? `at least ${count(min)}` : `at most ${count(max)}`}.`);
+  }
+  return value;
 }
 
 /** Names with their values, without those that are not there. */

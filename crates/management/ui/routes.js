@@ -28,26 +28,26 @@ import { may } from './session.js';
 /** @typedef {(...names: string[]) => Page | undefined} PageOf */
 
 /**
- * The tabs of the section Admin: address, caption, page, and whether only administrators see it.
- * @type {[string, string, () => Page, boolean][]}
+ * The tabs of the section Admin: address, caption, page, and the tags of which a user needs one, if any.
+ * @type {[string, string, () => Page, ...Parameters<typeof may>[0][]][]}
  */
 const ADMIN_TABS = [
-  ['users', 'Users', usersPage, true],
-  ['permissions', 'Permissions', permissionsPage, true],
-  ['audit', 'Audit trail', auditPage, true],
-  ['vhosts', 'Virtual hosts', vhostsPage, false],
-  ['policies', 'Policies', policiesPage, false],
-  ['limits', 'Limits', limitsPage, false],
-  ['shovels', 'Shovels', shovelsPage, false],
-  ['federation', 'Federation', federationPage, false],
-  ['definitions', 'Definitions', definitionsPage, true],
-  ['feature-flags', 'Feature flags', featuresPage, false],
+  ['users', 'Users', usersPage, 'administrator'],
+  ['permissions', 'Permissions', permissionsPage, 'administrator'],
+  ['audit', 'Audit trail', auditPage, 'administrator'],
+  ['vhosts', 'Virtual hosts', vhostsPage],
+  ['policies', 'Policies', policiesPage],
+  ['limits', 'Limits', limitsPage],
+  ['shovels', 'Shovels', shovelsPage, 'policymaker', 'monitoring'],
+  ['federation', 'Federation', federationPage, 'policymaker', 'monitoring'],
+  ['definitions', 'Definitions', definitionsPage, 'administrator'],
+  ['feature-flags', 'Feature flags', featuresPage],
 ];
 
 /** @type {PageOf} */
 function adminPage(tab = may('administrator') ? 'users' : 'policies') {
   const page = ADMIN_TABS.find(([address]) => address === tab)?.[2]();
-  const offered = ADMIN_TABS.filter(([, , , isForAdministrators]) => !isForAdministrators || may('administrator'));
+  const offered = ADMIN_TABS.filter(([, , , ...tags]) => tags.length === 0 || tags.some(may));
   const navigation = tabs('Admin', offered.map(([address, caption]) => [caption, address]), tab);
   return page && { ...page, parts: [navigation, ...page.parts] };
 }

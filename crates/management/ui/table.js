@@ -1,11 +1,11 @@
 // Tables, and lists of any length of which the broker sorts, filters and cuts the page that is seen.
 // Knows the queries of lists, not what is in them.
 
-import { get } from './api.js';
+import { get, invalid } from './api.js';
 import { columnChoice } from './components/column-choice.js';
 import { rowSelection } from './components/selection.js';
 import { element } from './elements.js';
-import { count, rate, text, titleOf } from './figures.js';
+import { count, rate, text, titleOf, withNames } from './figures.js';
 import { live } from './parts.js';
 import { chosenVhost } from './vhosts.js';
 
@@ -70,6 +70,9 @@ export function list(title, kind, all, ofVhost, options) {
     const isFirstPage = view.page === 1;
     try {
       const answer = await get(`${from}?${query}`);
+      if (view.regex && answer.filtered_count === 0) {
+        checkRegex(view.name);
+      }
       // The first page beyond the end is empty, and not refused.
       if (answer.items.length > 0 || isFirstPage) {
         return answer;
@@ -101,6 +104,16 @@ export function list(title, kind, all, ofVhost, options) {
   return { node: element('section', { class: 'card list' }, heading, toolbar, part.node, selection?.node), refresh };
 }
 
+/** The API answers an invalid expression with an empty list. */
+function checkRegex(pattern) {
+  try {
+    // Browsers do not know flags such as (?i).
+    new RegExp(pattern.replace(/^\(\?[a-z]+\)/, ''));
+  } catch (error) {
+    throw invalid(`${error.message}. Correct the search, or turn Regex off.`);
+  }
+}
+
 function sortable(column, view, look) {
   if (!column.field || column.isUnsorted) {
     return head(column);
@@ -124,7 +137,7 @@ function pager({ page, page_count: pages, filtered_count: found, total_count: al
   };
   return element('p', { class: 'tools pager' },
     element('span', {}, found === all ? `${count(all)} in total` : `${count(found)} of ${count(all)} match`,
-      vhost && ` in virtual host ${vhost}`),
+      vhost && withNames` in virtual host ${vhost}`),
     pages > 1 && [`Page ${count(page)} of ${count(pages)}`, step('Previous', page - 1), step('Next', page + 1),
       element('input', { type: 'number', min: 1, max: pages, placeholder: 'Go to', 'aria-label': 'Go to page', onkeydown })]);
 }

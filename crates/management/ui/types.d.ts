@@ -66,6 +66,14 @@ export interface Named {
 export interface Parameter extends Named {
   value: Table;
 }
+/** Shovels or upstreams, as their forms need them. */
+export interface LinkKind {
+  component: string;
+  noun: string;
+  /** The keys that have a field of their own. */
+  fields: Field[];
+  nextStep?: string;
+}
 export interface Shovel extends Named {
   node: string;
   type: string;
@@ -146,7 +154,7 @@ export interface VhostUsage {
 }
 
 export interface Overview {
-  node: string;
+  node?: string;
   cluster_name: string;
   product_name: string;
   product_version: string;
@@ -374,13 +382,23 @@ export interface MessageFilter {
   reason?: string;
   died_in?: string;
   application_reason?: string;
-  headers?: Record<string, string>;
+  /** Empty for dead letters without one. */
+  exact_application_reason?: string;
+  state?: string;
+  headers?: Table;
   older_than_ms?: number;
   newer_than_ms?: number;
   message_id?: string;
   priority?: number;
   type?: string;
   routing_key?: string;
+}
+/** The messages that a list shows and an action takes, in the terms of the API's requests. */
+export interface MessageSelection {
+  filter: MessageFilter;
+  after?: number;
+  until?: number;
+  entries?: number[];
 }
 export interface DiscardReport {
   examined: number;
@@ -456,6 +474,7 @@ export interface Vhost {
   description: string;
   tags: string[];
   default_queue_type: string;
+  has_default_queue_type: boolean;
   protected_from_deletion: boolean;
   tracing: boolean;
   usage: VhostUsage;
@@ -483,7 +502,7 @@ export interface Hint {
   minimum?: number;
   maximum?: number;
   choices?: string[];
-  unit?: string;
+  unit?: 'bytes' | 'milliseconds';
   applies_to: string[];
   operator_policy: boolean;
   has_effect: boolean;

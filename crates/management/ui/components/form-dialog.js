@@ -1,8 +1,9 @@
 // Buttons that open a form in a dialog.
 
 /** @import { Field } from '../types.js' */
-import { Refusal, get } from '../api.js';
+import { get, invalid } from '../api.js';
 import { element } from '../elements.js';
+import { visible } from '../figures.js';
 import { bareForm, moveOn, tell } from '../parts.js';
 import { openDialog } from './dialog.js';
 import { button, note } from './layout.js';
@@ -27,13 +28,13 @@ export function formButton(title, caption, fieldsOf, submit, shortTitle = title)
       const form = bareForm(caption, await fieldsOf(), async (/** @type {Record<string, any>} */ values) => {
         const { notice, next } = await submit(values);
         dialog.close();
-        tell(notice);
+        tell(visible(notice));
         if (next) {
           moveOn(next);
         }
         return '';
       });
-      const dialog = openDialog(title, form);
+      const dialog = openDialog(visible(title), form);
     } finally {
       isOpening = false;
     }
@@ -64,15 +65,60 @@ export function confirmedButton(caption, title, consequence, act, tone) {
 }
 
 /**
- * Refuses to add an object under a name that is taken, because the API would replace the existing one.
+ * Returns the row of a list that has these values, if there is one.
+ * @param {string} listPath
+ * @param {Record<string, string>} key
+ */
+export async function findRow(listPath, key) {
+  const filters = Object.entries(key).map((pair) => ['filter', pair.join('=')]);
+  const { items } = await get(`${listPath}?${new URLSearchParams([['paged', 'true'], ['page', '1'], ['page_size', '1'], ...filters])}`);
+  return items[0];
+}
+
+/**
+ * Refuses to add an object that exists, because the API would replace it or report success.
  * @param {string} listPath
  * @param {string} noun
  * @param {string} name
  */
 export async function requireNewName(listPath, noun, name) {
-  const query = new URLSearchParams({ paged: 'true', page: '1', page_size: '1', columns: 'name', filter: `name=${name}` });
-  const { filtered_count: found } = await get(`${listPath}?${query}`);
-  if (found > 0) {
-    throw new Refusal(0, { reason: `The ${noun} "${name}" exists already. Edit it, or choose another name.` });
+  if (await findRow(listPath, { name })) {
+    throw invalid(`The ${noun} "${visible(name)}" exists already. Choose another name, or open the existing one.`);
   }
+}
+
+/**
+ * Refuses to save a form if the stored object is no longer the one that the form started from.
+ * @param {unknown} opened
+ * @param {unknown} current
+ */
+export function requireUnchanged(opened, current) {
+  if (JSON.stringify(opened) !== JSON.stringify(current)) {
+    throw invalid('Somebody else has changed this since you opened it, so nothing was saved. Open it again, and repeat your change.');
+  }
+}
+
+/**
+ * A button for a form that starts from the stored object, and does not save over somebody else's change.
+ * @template T
+ * @param {string} title
+ * @param {() => Promise<T | undefined>} read Returns only what the form would replace.
+ * @param {(stored: T) => Field[] | Promise<Field[]>} fieldsOf
+ * @param {(values: Record<string, any>, stored: T) => Promise<{notice: string}>} save
+ * @param {{caption?: string, shortTitle?: string}} [captions]
+ */
+export function editButton(title, read, fieldsOf, save, { caption = 'Save', shortTitle = 'Edit' } = {}) {
+  /** @type {T} */
+  let stored;
+  return formButton(title, caption, async () => {
+    const found = await read();
+    if (found === undefined) {
+      throw invalid('It has been deleted meanwhile.');
+    }
+    stored = found;
+    return fieldsOf(stored);
+  }, async (values) => {
+    requireUnchanged(stored, await read());
+    return save(values, stored);
+  }, shortTitle);
 }

@@ -22,7 +22,8 @@ export async function readClusterName() {
   const overview = await get('overview?columns=cluster_name,product_name,product_version,node');
   const { cluster_name: name, product_name: product, product_version: version, node } = overview;
   show(cluster, element('strong', { title: name }, name), element('small', {}, `${product} ${version}`));
-  show(servingNode, `Served by ${node}`);
+  // Only users with the tag monitoring are told the node.
+  show(servingNode, node && `Served by ${node}`);
 }
 
 /** Keeps the last known values if the broker cannot be reached. The number of problems reports that. */

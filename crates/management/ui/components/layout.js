@@ -1,9 +1,9 @@
 // The building blocks of pages: headers, tabs, cards, tiles, badges and meters, and parts that load data.
 
 /** @import { Content, LivePart, Page, Part, Tone, Usage } from '../types.js' */
-import { Refusal } from '../api.js';
+import { Refusal, changeCount } from '../api.js';
 import { element, link, show } from '../elements.js';
-import { bytes } from '../figures.js';
+import { bytes, visible } from '../figures.js';
 import { live, refused, tell } from '../parts.js';
 
 /** @param {Part} part */
@@ -35,8 +35,8 @@ export const card = (title, ...parts) => group('card', element('h2', {}, title),
 export function pageHeader({ title, trail = [], actions = [] }) {
   return element('div', { class: 'page-header' },
     element('div', {},
-      trail.length > 0 && element('p', { class: 'trail' }, trail.map((step) => element('span', {}, step))),
-      element('h1', { tabindex: -1 }, title)),
+      trail.length > 0 && element('p', { class: 'trail' }, trail.map((step) => element('span', {}, typeof step === 'string' ? visible(step) : step))),
+      element('h1', { tabindex: -1 }, visible(title))),
     element('div', { class: 'buttons' }, actions));
 }
 
@@ -146,7 +146,7 @@ export function button(caption, act, attributes) {
 export function select(label, choices, current, choose) {
   /** @type {HTMLSelectElement} */
   const node = element('select', { 'aria-label': label, onchange: () => choose(node.value) },
-    [...choices].map(([value, caption]) => element('option', { value, selected: value === current }, caption)));
+    [...choices].map(([value, caption]) => element('option', { value, selected: value === current }, visible(caption))));
   return node;
 }
 
@@ -213,7 +213,8 @@ export function loaded(name, read, build, whenMissing) {
 }
 
 /**
- * A report that is too costly for every refresh. It is read when the page opens, and then by `reload`.
+ * A report that is too costly for every refresh. It is read when the page opens, after the user has
+ * changed something, and by `reload`.
  * @template T
  * @param {string} name
  * @param {() => Promise<T>} read
@@ -223,10 +224,10 @@ export function loaded(name, read, build, whenMissing) {
 export function onDemand(name, read, draw) {
   const part = live(name, read, draw);
   part.node.append(note('Loading…'));
-  let isRequested = false;
+  let readAt = -1;
   const reload = () => {
-    isRequested = true;
+    readAt = changeCount();
     return part.refresh();
   };
-  return { node: part.node, reload, refresh: async () => isRequested || reload() };
+  return { node: part.node, reload, refresh: async () => readAt === changeCount() || reload() };
 }

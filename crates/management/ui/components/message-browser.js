@@ -1,12 +1,14 @@
 // Browsing the messages of a queue or a delayed exchange, without consuming them.
 
-/** @import { Content, Field, LivePart, MessageFilter, Named, QueuedMessage } from '../types.js' */
-import { Refusal, get, path } from '../api.js';
+/** @import { Content, Field, LivePart, MessageFilter, MessageSelection, Named, QueuedMessage } from '../types.js' */
+import { get, invalid, path } from '../api.js';
 import { element } from '../elements.js';
 import { bareForm } from '../parts.js';
+import { parseJson } from '../values.js';
 import { openDiscardDialog } from './discard-dialog.js';
 import { button, card, note, onDemand } from './layout.js';
 import { PAYLOAD_MAX, messageDisclosure } from './message.js';
+import { describeFilter } from './message-selection.js';
 import { openMoveDialog } from './move-dialog.js';
 
 const PAGE_SIZE = 25;
@@ -87,29 +89,46 @@ export const AGE_FIELD = ['age', 'Age', { choices: [
 ] }];
 
 /**
- * Converts the values of the filter form to the API's filter.
+ * As in the API's queries, the value of a header is JSON if it can be, and otherwise a string.
+ * @param {string} text
+ */
+function headerValue(text) {
+  try {
+    return parseJson(text);
+  } catch {
+    return text;
+  }
+}
+
+/**
+ * Converts the values of the filter form to the API's filter. Most fields have the names of its conditions.
  * @param {Record<string, any>} values
  * @returns {MessageFilter}
  */
-function filterOf({
-  reason, died_in: diedIn, application_reason: applicationReason, priority, type, routing_key: key, header, age, message_id: id,
-}) {
+function filterOf({ header, age, message_id: id, ...conditions }) {
   const separator = header?.indexOf('=');
   if (header && separator < 1) {
-    throw new Refusal(0, { reason: 'Header: expected a name and a value, such as tenant=shop' });
+    throw invalid('Header: expected a name and a value, such as tenant=shop');
   }
   const [bound, ms] = (age ?? '').split('=');
   return {
-    ...(reason && { reason }),
-    ...(id && { message_id: id }),
-    ...(diedIn && { died_in: diedIn }),
-    ...(applicationReason && { application_reason: applicationReason }),
-    ...(priority !== undefined && { priority }),
-    ...(type && { type }),
-    ...(key && { routing_key: key }),
-    ...(header && { headers: { [header.slice(0, separator)]: header.slice(separator + 1) } }),
+    ...Object.fromEntries(Object.entries({ ...conditions, message_id: id?.trim() }).filter(([, value]) => (value ?? '') !== '')),
+    ...(header && { headers: { [header.slice(0, separator)]: headerValue(header.slice(separator + 1)) } }),
     ...(bound && { [bound]: Number(ms) }),
   };
+}
+
+/**
+ * Returns the path that lists a selection.
+ * @param {Named} queue
+ * @param {MessageSelection} selection
+ */
+function peekPath({ vhost, name }, { filter: { headers = {}, ...conditions }, after }) {
+  const query = new URLSearchParams([
+    ...Object.entries({ ...conditions, ...(after !== undefined && { after }) }).map(([key, value]) => [key, String(value)]),
+    ...Object.entries(headers).map(([key, value]) => ['header', `${key}=${JSON.stringify(value)}`]),
+  ]);
+  return `${path`queues/${vhost}/${name}/peek`}?${query}`;
 }
 
 /**
@@ -118,31 +137,24 @@ function filterOf({
  * @param {Field[]} fields The fields of the filter.
  * @param {('Redrive' | 'Move')[]} verbs
  * @param {() => void} [onReload] Called after a move, and by the button Reload.
- * @returns {LivePart & {setFilter(values: Record<string, string>): void}}
+ * @returns {LivePart & {setFilter(filter: MessageFilter): Promise<unknown>}}
  */
 export function messageBrowser(queue, fields, verbs, onReload) {
-  /** @type {MessageFilter} */
-  let filter = {};
-  let [state, offset] = ['', 0];
+  /**
+   * What the list shows, and what the actions take unless single messages are selected.
+   * @type {MessageSelection}
+   */
+  let listed = { filter: {} };
   /** @type {Set<number>} */
   const selected = new Set();
   const scope = note();
   const showScope = () => {
-    const all = Object.keys(filter).length > 0 ? 'all waiting messages that match the filter' : 'all waiting messages';
-    scope.textContent = `Applies to ${selected.size > 0 ? `the ${selected.size} selected` : all}`;
+    const conditions = describeFilter(listed).map((condition) => condition.join(': ')).join('; ');
+    scope.textContent = `Applies to ${selected.size > 0 ? `the ${selected.size} selected` : `all waiting messages${conditions && ` with ${conditions}`}`}`;
   };
   showScope();
 
-  const pages = messagePages((previous) => {
-    const { headers = {}, ...conditions } = filter;
-    const query = new URLSearchParams([
-      ...Object.entries(conditions).map(([name, value]) => [name, String(value)]),
-      ...Object.entries(headers).map((header) => ['header', header.join('=')]),
-      ...(state ? [['state', state]] : []),
-      previous ? ['after', String(previous.entry)] : ['offset', String(offset)],
-    ]);
-    return `${path`queues/${queue.vhost}/${queue.name}/peek`}?${query}`;
-  }, (message) => [
+  const pages = messagePages((previous) => peekPath(queue, { ...listed, after: previous?.entry ?? listed.after }), (message) => [
     element('input', {
       type: 'checkbox',
       'aria-label': `Select message ${message.entry}`,
@@ -163,32 +175,38 @@ export function messageBrowser(queue, fields, verbs, onReload) {
     return pages.restart();
   };
   /** @type {HTMLFormElement} */
-  const form = bareForm('Filter', fields, async (/** @type {Record<string, any>} */ values) => {
-    filter = filterOf(values);
-    [state, offset] = [values.state, values.offset ?? 0];
+  const form = bareForm('Filter', fields, async (/** @type {Record<string, any>} */ { skip, ...values }) => {
+    const filter = filterOf(values);
+    // A position would mean other messages as soon as one is consumed, so it is turned into an entry.
+    const [skipped] = skip ? await get(`${peekPath(queue, { filter })}&offset=${skip - 1}&count=1&truncate=0`) : [];
+    if (skip && !skipped) {
+      throw invalid(`Skip: fewer than ${skip} messages match. The list is unchanged.`);
+    }
+    listed = { filter, after: skipped?.entry };
     await restart();
     return '';
   });
   form.classList.add('inline');
 
+  /** @returns {MessageSelection} */
+  const chosen = () => (selected.size > 0 ? { filter: {}, entries: [...selected] } : listed);
+  const onDone = () => {
+    restart();
+    onReload?.();
+  };
   const moves = element('div', { class: 'tools' },
-    verbs.map((verb) => button(`${verb}…`, () => openMoveDialog(verb, queue, filter, [...selected], () => {
-      restart();
-      onReload?.();
-    }), { class: verb === 'Redrive' && 'primary' })),
-    button('Discard…', () => openDiscardDialog(path`queues/${queue.vhost}/${queue.name}/discard`, queue.name, filter, [...selected], () => {
-      restart();
-      onReload?.();
-    })),
+    verbs.map((verb) => button(`${verb}…`, () => openMoveDialog(verb, queue, chosen(), onDone), { class: verb === 'Redrive' && 'primary' })),
+    button('Discard…', () => openDiscardDialog(queue, chosen(), onDone)),
     scope);
 
-  /** @param {Record<string, string>} values */
-  function setFilter(values) {
+  /** @param {MessageFilter} filter The form shows those of its conditions that it has fields for. */
+  function setFilter(filter) {
     form.reset();
-    for (const [name, value] of Object.entries(values)) {
-      /** @type {HTMLInputElement} */ (form.elements.namedItem(name)).value = value;
+    for (const [name, value] of Object.entries(filter)) {
+      Object.assign(form.elements.namedItem(name) ?? {}, { value });
     }
-    form.requestSubmit();
+    listed = { filter };
+    return restart();
   }
   return { ...card('Messages', form, moves, pages), setFilter };
 }

@@ -1,13 +1,14 @@
 // The dialog that redrives or moves messages, with a dry run and progress.
 
-/** @import { Column, Content, Field, MessageFilter, MoveReport, Named } from '../types.js' */
+/** @import { Column, Content, Field, MessageSelection, MoveReport, Named } from '../types.js' */
 import { Refusal, get, path, post } from '../api.js';
 import { element, show } from '../elements.js';
-import { count, duration } from '../figures.js';
-import { bareForm, facts, refused } from '../parts.js';
+import { count, withNames } from '../figures.js';
+import { bareForm, refused } from '../parts.js';
 import { table } from '../table.js';
 import { openDialog } from './dialog.js';
 import { button, counted, note } from './layout.js';
+import { countedSelection } from './message-selection.js';
 
 /**
  * @typedef {Pick<MoveReport, 'examined' | 'matched' | 'moved' | 'refused' | 'samples'> & {reasons: string[]}} Totals
@@ -33,7 +34,7 @@ const BOUND_FIELDS = [
 /**
  * Sends one request per batch, and yields the totals after each.
  * @param {string} address
- * @param {{limit?: number, rate?: number} & Record<string, unknown>} request
+ * @param {{limit?: number, rate?: number, after?: number, until?: number} & Record<string, unknown>} request
  * @returns {AsyncGenerator<Totals>}
  */
 async function* batches(address, { limit, ...request }) {
@@ -41,16 +42,14 @@ async function* batches(address, { limit, ...request }) {
   const totals = { examined: 0, matched: 0, moved: 0, refused: 0, samples: [], reasons: [] };
   /** @type {MoveReport} */
   let report;
-  /** @type {number | undefined} */
-  let after;
+  let { after } = request;
   /** @type {string | undefined} */
   let cursor;
   /**
    * The newest message at the start. Without this bound, messages that are dead-lettered again would
    * keep the loop going.
-   * @type {number | undefined}
    */
-  let until;
+  let { until } = request;
   do {
     // With a rate, a request moves a second's worth, so that the progress is current and Stop is quick.
     const most = Math.min((limit ?? Infinity) - totals.matched, request.rate ?? Infinity);
@@ -90,37 +89,13 @@ function outcome({ examined, matched, moved, refused: left, samples, reasons }, 
 }
 
 /**
- * @param {MessageFilter} filter
- * @param {number[]} entries
- * @returns {Content}
- */
-export function scopeOf(filter, entries) {
-  if (entries.length > 0) {
-    return facts({ Messages: `${count(entries.length)} selected` });
-  }
-  return facts({
-    Messages: Object.keys(filter).length > 0 ? 'all that match' : 'all',
-    Reason: filter.reason,
-    From: filter.died_in,
-    'Application’s reason contains': filter.application_reason,
-    Priority: filter.priority,
-    Type: filter.type,
-    'Original routing key': filter.routing_key,
-    Headers: filter.headers,
-    'Message ID': filter.message_id,
-    'Older than': filter.older_than_ms && duration(filter.older_than_ms),
-    'Newer than': filter.newer_than_ms && duration(filter.newer_than_ms),
-  });
-}
-
-/**
  * @param {'Redrive' | 'Move'} verb
  * @param {Named} queue
- * @param {MessageFilter} filter
- * @param {number[]} entries The selected messages. If there are none, all that match the filter are moved.
+ * @param {MessageSelection} selection
  * @param {() => void} onMoved
  */
-export function openMoveDialog(verb, { vhost, name }, filter, entries, onMoved) {
+export function openMoveDialog(verb, { vhost, name }, selection, onMoved) {
+  const { entries = [] } = selection;
   const own = path`queues/${vhost}/${name}`;
   const progress = element('progress', { 'aria-label': 'Progress' });
   const status = element('div', { class: 'stack', role: 'status' });
@@ -140,7 +115,7 @@ export function openMoveDialog(verb, { vhost, name }, filter, entries, onMoved) 
       throw new Refusal(0, { reason: 'A routing key applies only to an exchange. Clear it, or choose an exchange.' });
     }
     const request = {
-      ...(entries.length > 0 ? { entries } : { filter }),
+      ...scope.bounded(),
       to: kind && { [kind]: target, routing_key: key || undefined },
       limit,
       rate: isDryRun ? undefined : rate,
@@ -175,10 +150,11 @@ export function openMoveDialog(verb, { vhost, name }, filter, entries, onMoved) 
     return '';
   }
 
-  const dialog = openDialog(`${verb} messages of ${name}`,
+  const scope = countedSelection(own, selection);
+  const dialog = openDialog(withNames`${verb} messages of ${name}`,
     note(verb === 'Redrive' && 'Each dead letter returns to the queue that it was dead-lettered from, higher priorities first. ',
       'A message leaves this queue only after its destination has confirmed it.'),
-    scopeOf(filter, entries),
+    scope.node,
     bareForm([DRY_RUN, verb], verb === 'Move' ? [...TARGET_FIELDS, ...BOUND_FIELDS] : BOUND_FIELDS, submit),
     running,
     status);

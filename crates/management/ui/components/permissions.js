@@ -2,11 +2,12 @@
 
 /** @import { Column, Field, Part, Permission } from '../types.js' */
 import { deletion } from '../admin.js';
-import { path, put } from '../api.js';
+import { invalid, path, put } from '../api.js';
 import { element, link } from '../elements.js';
+import { withNames } from '../figures.js';
 import { list } from '../table.js';
 import { vhostField } from '../vhosts.js';
-import { formButton } from './form-dialog.js';
+import { editButton, findRow, formButton } from './form-dialog.js';
 
 /**
  * @typedef {object} Kind
@@ -24,25 +25,42 @@ const KINDS = [
 ];
 const PATTERN_TITLES = { configure: 'Configure', write: 'Write', read: 'Read' };
 
+/** @type {(kind: Kind, key: Permission) => string} */
+const describe = ({ title, hasExchange }, { user, vhost, exchange }) =>
+  withNames`${title.toLowerCase()} of ${user} in ${vhost}` + (hasExchange ? withNames` on ${exchange}` : '');
+
+/** @type {(kind: Kind, key: Permission) => Promise<Permission | undefined>} */
+const read = ({ route }, { user, vhost, exchange }) =>
+  findRow(`${path`vhosts/${vhost}`}/${route}`, { user, ...(exchange !== undefined && { exchange }) });
+
+/** @type {(kind: Kind, permission: Permission) => Promise<{notice: string}>} */
+async function save({ route, title }, { user, vhost, ...body }) {
+  await put(`${route}/${path`${vhost}/${user}`}`, body);
+  return { notice: withNames`${title} of ${user} in ${vhost} saved` };
+}
+
+/** @type {(kind: Kind, stored?: Permission) => Field[]} */
+const patternFields = ({ patterns, subject }, stored) => patterns.map((name) => [name, PATTERN_TITLES[name],
+  { value: stored?.[name] ?? '.*', help: name === 'read' && `A regular expression for ${subject}. .* allows all, and ^$ none.` }]);
+
 /**
  * @param {Kind} kind
  * @param {Partial<Permission>} known The form asks only for what is not known, and for the patterns.
- * @param {string} title
- * @param {string} [shortTitle]
  */
-function editButton({ route, title: kindTitle, patterns, subject, hasExchange }, known, title, shortTitle) {
-  const help = `A regular expression for ${subject}. .* allows all, and ^$ none.`;
+function addButton(kind, known) {
   const fieldsOf = () => /** @type {Field[]} */ ([
     known.user === undefined && ['user', 'User', { required: true }],
     known.vhost === undefined && vhostField(),
-    hasExchange && known.exchange === undefined && ['exchange', 'Exchange', { required: true, value: 'amq.topic' }],
-    ...patterns.map((name) => [name, PATTERN_TITLES[name], { value: known[name] ?? '.*', help: name === 'read' && help }]),
+    kind.hasExchange && ['exchange', 'Exchange', { required: true, value: 'amq.topic' }],
+    ...patternFields(kind),
   ].filter(Boolean));
-  return formButton(title, 'Save', fieldsOf, async (values) => {
-    const { user, vhost, ...body } = { ...known, ...values };
-    await put(`${route}/${path`${vhost}/${user}`}`, body);
-    return { notice: `${kindTitle} of ${user} in ${vhost} saved` };
-  }, shortTitle);
+  return formButton(`Add ${kind.title.toLowerCase()}`, 'Add', fieldsOf, async (values) => {
+    const permission = /** @type {Permission} */ ({ ...known, ...values });
+    if (await read(kind, permission)) {
+      throw invalid(`There are ${describe(kind, permission)} already. Edit them in the list.`);
+    }
+    return save(kind, permission);
+  });
 }
 
 /**
@@ -53,9 +71,11 @@ function columnsOf(kind) {
   /** @param {Permission} row */
   const actions = (row) => {
     const { user, vhost, exchange } = row;
-    const what = `${kind.title.toLowerCase()} of ${user} in ${vhost}${kind.hasExchange ? ` on ${exchange}` : ''}`;
+    const what = describe(kind, row);
     const pathOf = () => `${kind.route}/${path`${vhost}/${user}`}${kind.hasExchange ? path`/${exchange}` : ''}`;
-    return element('span', { class: 'buttons' }, editButton(kind, row, `Edit ${what}`, 'Edit'), deletion(what, pathOf));
+    const edit = editButton(`Edit ${what}`, () => read(kind, row), (stored) => patternFields(kind, stored),
+      (patterns, stored) => save(kind, { ...stored, ...patterns }));
+    return element('span', { class: 'buttons' }, edit, deletion(what, pathOf));
   };
   return [
     { title: 'User', field: 'user', show: (user) => link(user, 'users', user) },
@@ -76,4 +96,4 @@ export const permissionLists = (ownerPath) => KINDS.map((kind) => list(kind.titl
   ownerPath === '' && ((/** @type {string} */ vhost) => `${path`vhosts/${vhost}`}/${kind.route}`)));
 
 /** @param {{user?: string, vhost?: string}} owner */
-export const permissionButtons = (owner) => KINDS.map((kind) => editButton(kind, owner, `Set ${kind.title.toLowerCase()}`));
+export const permissionButtons = (owner) => KINDS.map((kind) => addButton(kind, owner));

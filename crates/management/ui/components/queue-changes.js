@@ -1,19 +1,16 @@
 // Changes to an existing queue: overrides of single settings, and its arguments.
 
-/** @import { AdditivePolicy, Column, Consequence, Content, Field, PolicyPlan, Queue, QueueWhy } from '../types.js' */
+/** @import { AdditivePolicy, Column, Consequence, Content, Field, PolicyPlan, Queue, QueueWhy, Table } from '../types.js' */
 import { Refusal, get, path, put, remove } from '../api.js';
 import { element } from '../elements.js';
-import { count, duration } from '../figures.js';
+import { count, duration, withNames } from '../figures.js';
 import { action, moveOn, tell } from '../parts.js';
 import { may } from '../session.js';
 import { number, table } from '../table.js';
 import { confirmed } from './dialog.js';
-import { formButton } from './form-dialog.js';
+import { editButton, formButton } from './form-dialog.js';
 import { badge, button, counted, note, sentence } from './layout.js';
 import { readHints, settingsEditor } from './settings-editor.js';
-
-const MINUTE_MS = 60_000;
-const DURATIONS = [[60 * MINUTE_MS, 'after 1 hour'], [480 * MINUTE_MS, 'after 8 hours'], [1440 * MINUTE_MS, 'after 1 day'], ['', 'when it is ended']];
 
 /** @param {Queue} queue */
 const pathOf = ({ vhost, name }) => path`queues/${vhost}/${name}`;
@@ -26,7 +23,7 @@ export function consequenceTable({ consequences, consequence_count: total }) {
   const caption = total > consequences.length ? `Consequences (the first ${count(consequences.length)} of ${count(total)})` : 'Consequences';
   /** @type {Column<Consequence>[]} */
   const columns = [{ title: 'What happens', field: 'text', show: (text, { is_loss: isLoss, is_warning: isWarning }) =>
-    element('span', { class: 'badges' }, isLoss && badge('destroys messages'), isWarning && badge('warning'), sentence(text)) }];
+    element('span', { class: 'badges' }, isLoss && badge('destroys messages', 'bad'), isWarning && badge('warning', 'warning'), sentence(text)) }];
   return total > 0 && table(caption, columns, consequences);
 }
 
@@ -52,7 +49,8 @@ export function overrideButton(queue) {
   /** @returns {Promise<Field[]>} */
   const fields = async () => [
     ['setting', 'Setting', { control: settingsEditor('Setting', (await readHints()).policy_keys, {}, (hint) => hint.applies_to.includes(queue.type)) }],
-    ['ends', 'Ends', { choices: DURATIONS, help: 'The other settings of the queue stay. An override does not end by itself while that would destroy messages.' }],
+    ['ends', 'Ends after', { type: 'number', unit: 'milliseconds', min: 1, value: '1h',
+      help: 'If it is empty, the override stays until it is ended. It does not end by itself while that would destroy messages.' }],
   ];
   return may('policymaker') && formButton('Override a setting', 'Override', fields, ({ setting, ends }) => {
     const entries = Object.entries(setting);
@@ -60,7 +58,7 @@ export function overrideButton(queue) {
       throw new Refusal(0, { reason: 'An override has one key. Add one, or remove the others.' });
     }
     const [[key, value]] = entries;
-    const body = { value, duration_ms: ends ? Number(ends) : undefined };
+    const body = { value, duration_ms: ends };
     return change((query) => put(`${pathOf(queue)}/${path`overrides/${key}`}${query}`, body), `Overrode ${key} of queue ${queue.name}`);
   });
 }
@@ -100,16 +98,18 @@ export function overrideTable(queue, policies) {
 
 /** @param {Queue} queue */
 export function argumentsButton(queue) {
-  /** @returns {Promise<Field[]>} */
-  const fields = async () => {
-    const [hints, current] = await Promise.all([readHints(), get(`${pathOf(queue)}?disable_stats=true`)]);
-    const initial = Object.fromEntries(Object.entries(current.arguments).filter(([name]) => name !== 'x-queue-type'));
+  const read = async () => (await get(`${pathOf(queue)}?disable_stats=true`)).arguments;
+  /** @type {(stored: Table) => Promise<Field[]>} */
+  const fields = async (stored) => {
+    const hints = await readHints();
+    const initial = Object.fromEntries(Object.entries(stored).filter(([name]) => name !== 'x-queue-type'));
     const isOffered = (/** @type {{name: string, applies_to: string[]}} */ { name, applies_to: types }) =>
       types.includes(queue.type) && hints.policy_keys.some((key) => `x-${key.name}` === name);
     return [['arguments', 'Arguments', { control: settingsEditor('Arguments', hints.queue_arguments, initial, isOffered) }]];
   };
-  return !queue.exclusive && formButton('Change arguments', 'Change', fields, (body) =>
-    change((query) => put(`${pathOf(queue)}/arguments${query}`, body), `Changed the arguments of queue ${queue.name}`));
+  return !queue.exclusive && editButton('Change arguments', read, fields, (body) =>
+    change((query) => put(`${pathOf(queue)}/arguments${query}`, body), `Changed the arguments of queue ${queue.name}`),
+  { caption: 'Change', shortTitle: 'Change arguments' });
 }
 
 /**
@@ -135,5 +135,5 @@ export function earlierArguments([queue, why]) {
       { title: 'Last one', field: 'last_at_ms', show: (/** @type {number} */ at) => `${duration(Math.max(0, Date.now() - at))} ago` },
     ], clients),
     element('div', { class: 'buttons' }, action('Stop accepting them', 'Stop accepting earlier arguments',
-      `Refuse clients that declare the queue "${queue.name}" with its earlier arguments?`, () => remove(`${pathOf(queue)}/earlier-arguments`))));
+      withNames`Refuse clients that declare the queue "${queue.name}" with its earlier arguments?`, () => remove(`${pathOf(queue)}/earlier-arguments`))));
 }

@@ -8,12 +8,6 @@ import { moveOn, tell } from '../parts.js';
 import { formButton } from './form-dialog.js';
 import { button, counted } from './layout.js';
 
-const MINUTE_MS = 60_000;
-const DURATIONS = [
-  ['', 'when it is resumed'], [5 * MINUTE_MS, 'after 5 minutes'], [30 * MINUTE_MS, 'after 30 minutes'],
-  [60 * MINUTE_MS, 'after 1 hour'], [480 * MINUTE_MS, 'after 8 hours'], [1440 * MINUTE_MS, 'after 1 day'],
-];
-
 /**
  * @param {Queue} queue
  * @returns {Content[]}
@@ -21,10 +15,11 @@ const DURATIONS = [
 export function deliveryButtons({ vhost, name, state }) {
   const address = path`queues/${vhost}/${name}`;
   /** @returns {Field[]} */
-  const fields = () => [['ends', 'Ends', { choices: DURATIONS, help: 'A paused queue still accepts messages, and they can expire.' }]];
+  const fields = () => [['ends', 'Ends after', { type: 'number', unit: 'milliseconds', min: 1,
+    help: 'If it is empty, the pause lasts until it is resumed. A paused queue still accepts messages, and they can expire.' }]];
   const pauseButton = (/** @type {string} */ caption) => {
     const opener = formButton(caption, 'Pause', fields, async ({ ends }) => {
-      await put(`${address}/pause`, { duration_ms: ends ? Number(ends) : undefined });
+      await put(`${address}/pause`, { duration_ms: ends });
       return { notice: `Pause queue ${name}: done` };
     });
     // Without a label, a refresh turns Pause into Resume in place, so it keeps the focus.

@@ -2,6 +2,7 @@
 
 /** @import { BulkAction, Column, Named } from '../types.js' */
 import { element } from '../elements.js';
+import { visible, withNames } from '../figures.js';
 import { moveOn, refused, tell } from '../parts.js';
 import { confirmed, openDialog } from './dialog.js';
 import { button, counted, note } from './layout.js';
@@ -10,7 +11,7 @@ import { button, counted, note } from './layout.js';
 const CONCURRENCY = 4;
 
 /** @param {Named} row */
-const describe = ({ name, vhost }) => `${name || '(default)'}${vhost === undefined ? '' : ` in ${vhost}`}`;
+const describe = ({ name, vhost }) => `${visible(name) || '(default)'}${vhost === undefined ? '' : withNames` in ${vhost}`}`;
 
 /**
  * Runs the action with one request per row, so that each failure has its own reason. Closing the dialog

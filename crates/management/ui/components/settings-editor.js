@@ -1,17 +1,14 @@
 // An editor for a policy's definition or a queue's arguments, with the broker's hints for each key.
 
 /** @import { Control, Hint, Table } from '../types.js' */
-import { Refusal, get } from '../api.js';
+import { get, invalid } from '../api.js';
 import { element } from '../elements.js';
-import { bytes } from '../figures.js';
+import { amountHint, typedAmount, typedJson } from '../parts.js';
+import { ExactInteger, writeAmount } from '../values.js';
 import { button } from './layout.js';
-import { latency } from './message.js';
 
 /** @returns {Promise<{policy_keys: Hint[], queue_arguments: Hint[]}>} */
 export const readHints = () => get('setting-hints');
-
-/** @param {string} reason */
-const invalid = (reason) => new Refusal(0, { reason });
 
 /**
  * Returns whether the hint's input can show a value without changing it.
@@ -22,7 +19,10 @@ function fits({ type, choices }, value) {
   if (value === undefined) {
     return true;
   }
-  return choices ? choices.some((choice) => choice === value) : typeof value === (type === 'integer' ? 'number' : type);
+  if (type === 'integer' && !choices) {
+    return Number.isInteger(value) || value instanceof ExactInteger;
+  }
+  return choices ? choices.some((choice) => choice === value) : typeof value === type && !/[\r\n]/.test(String(value));
 }
 
 /**
@@ -34,18 +34,18 @@ function fits({ type, choices }, value) {
 function hintedRow({ name, description, type, choices, unit }, value) {
   const options = type === 'boolean' ? ['true', 'false'] : choices;
   const isNumber = !options && type !== 'string';
-  // The broker checks the range, so that its reason is the one that the user sees.
+  const written = isNumber && value !== undefined ? writeAmount(/** @type {number} */ (value), unit) : value;
   const input = options
     ? element('select', { 'aria-label': name }, options.map((option) => element('option', { selected: option === String(value) }, option)))
-    : element('input', { 'aria-label': name, value, placeholder: unit, ...(isNumber && { type: 'number', step: 'any', required: true }) });
-  const help = element('small', {});
-  const explain = () => {
-    const amount = unit && input.value > 0 ? ` (${(unit === 'bytes' ? bytes : latency)(Number(input.value))})` : '';
-    help.textContent = description + amount;
-  };
-  input.addEventListener('input', explain);
-  explain();
-  const parse = () => (type === 'boolean' ? input.value === 'true' : isNumber ? Number(input.value) : input.value);
+    : element('input', { 'aria-label': name, value: written, required: isNumber });
+  // The broker checks the range, so that its reason is the one that the user sees.
+  function parse() {
+    if (!isNumber) {
+      return type === 'boolean' ? input.value === 'true' : input.value;
+    }
+    return type === 'number' && /^\d+\.\d+$/.test(input.value) ? Number(input.value) : typedAmount(name, input.value, unit);
+  }
+  const help = element('small', {}, description, isNumber && unit && amountHint(input, unit));
   return { cells: [element('code', {}, name), input, help], read: () => [name, parse()] };
 }
 
@@ -59,13 +59,7 @@ function freeRow(name, value) {
   const key = element('input', { 'aria-label': 'Key', value: name, placeholder: 'key', required: true });
   const input = element('input', { 'aria-label': 'Value as JSON', value: JSON.stringify(value), required: true });
   /** @returns {[string, unknown]} */
-  const read = () => {
-    try {
-      return [key.value, JSON.parse(input.value)];
-    } catch {
-      throw invalid(`${key.value}: invalid JSON. Put a string in double quotes.`);
-    }
-  };
+  const read = () => [key.value, typedJson(key.value, input.value)];
   return { cells: [key, input, element('small', {}, 'The value is JSON, such as 5, true or "text".')], read };
 }
 

@@ -3,7 +3,7 @@
 /** @import { BrokerNode, Column, Group, GroupMember, Overview, Page } from '../types.js' */
 import { get, post, put } from '../api.js';
 import { backupButton } from '../components/backup.js';
-import { formButton } from '../components/form-dialog.js';
+import { editButton } from '../components/form-dialog.js';
 import { readClusterName } from '../components/header.js';
 import { badge, button, note } from '../components/layout.js';
 import { NODE_COLUMNS } from '../components/node-table.js';
@@ -62,13 +62,13 @@ function groupTable(groups) {
 
 /** @returns {Page} */
 export function clusterPage() {
-  const rename = formButton('Rename the cluster', 'Save',
-    async () => [['name', 'Name', { required: true, value: (await get('cluster-name')).name }]],
+  const rename = editButton('Rename the cluster', () => get('cluster-name'),
+    ({ name }) => [['name', 'Name', { required: true, value: name }]],
     async ({ name }) => {
       await put('cluster-name', { name });
       await readClusterName();
       return { notice: `Cluster renamed to ${name}` };
-    });
+    }, { shortTitle: 'Rename the cluster' });
   return {
     title: 'Cluster',
     actions: may('administrator') ? [backupButton(), rename] : [],

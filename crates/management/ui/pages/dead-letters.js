@@ -44,8 +44,7 @@ export function deadLetterParts(queue) {
 
   /** @param {DeathGroup} group */
   const showButton = ({ reason, queue: from, application_reason: given = '' }) => button('Show',
-    // The field has one line, and matches a part of the reason.
-    () => browser.setFilter({ reason, died_in: from, application_reason: given.trim().split(/[\r\n]/)[0] }),
+    () => browser.setFilter({ reason, died_in: from, exact_application_reason: given }),
     { 'aria-label': `Show ${DEATH_REASONS.get(reason) ?? reason} from ${from}${given && `: ${given}`}` });
   /** @type {Column<DeathGroup>[]} */
   const columns = [

@@ -1,7 +1,7 @@
 // Exporting definitions, and importing them after a preview.
 
 /** @import { Content, Field, ImportReport, Page, Table } from '../types.js' */
-import { Refusal, askForText, path } from '../api.js';
+import { Refusal, askForText, invalid, path } from '../api.js';
 import { differenceList } from '../components/differences.js';
 import { saveAs } from '../components/download.js';
 import { button, card, group, note, tiles } from '../components/layout.js';
@@ -9,6 +9,7 @@ import { element } from '../elements.js';
 import { bytes, count } from '../figures.js';
 import { bareForm, refused } from '../parts.js';
 import { table } from '../table.js';
+import { parseJson } from '../values.js';
 import { readVhosts, vhostNames } from '../vhosts.js';
 
 /** The largest file that the broker imports. */
@@ -28,6 +29,34 @@ async function download({ vhost }) {
   const name = `sluicemq-definitions-${new Date().toISOString().slice(0, 10)}.json`;
   saveAs(new Blob([text], { type: 'application/json' }), name);
   return `Downloaded ${name}`;
+}
+
+/** The lists of a file whose entries belong to a virtual host, and all its lists. */
+const VHOST_SECTIONS = ['queues', 'exchanges', 'bindings', 'policies', 'parameters'];
+const SECTIONS = [...VHOST_SECTIONS, 'users', 'vhosts', 'permissions', 'topic_permissions', 'global_parameters'];
+
+/**
+ * Refuses the files for which the API's reason would not say where the mistake is.
+ * @param {string} name
+ * @param {string} text
+ * @param {string} vhost
+ */
+function checkFile(name, text, vhost) {
+  /** @type {Record<string, (Table | null)[] | null> | null} */
+  let file;
+  try {
+    file = JSON.parse(text);
+  } catch (error) {
+    throw invalid(`${name} is not valid JSON: ${/** @type {Error} */ (error).message}`);
+  }
+  const malformed = SECTIONS.find((section) => !Array.isArray(file?.[section] ?? []));
+  if (malformed) {
+    throw invalid(`${name}: "${malformed}" must be a list, in square brackets.`);
+  }
+  const entries = VHOST_SECTIONS.flatMap((section) => file?.[section] ?? []);
+  if (!vhost && entries.length > 0 && entries.every((entry) => entry?.vhost === undefined)) {
+    throw invalid(`${name} is the export of one virtual host. Choose the virtual host to import it into.`);
+  }
 }
 
 /**
@@ -65,7 +94,7 @@ export function definitionsPage() {
   async function importText(scope, text) {
     result.replaceChildren(note('Importing…'));
     try {
-      const report = JSON.parse(await askForText('POST', `definitions${scope}?report=true`, text));
+      const report = parseJson(await askForText('POST', `definitions${scope}?report=true`, text));
       result.replaceChildren(card('Import finished', element('div', { class: 'stack' }, reportOf(report, false))).node);
     } catch (error) {
       result.replaceChildren(card('Import failed', refused(error), note('Changes that were made before the error remain.')).node);
@@ -84,8 +113,9 @@ export function definitionsPage() {
       const text = await file.text().catch(() => {
         throw new Refusal(0, { reason: `${file.name} cannot be read. It may have changed; choose it again.` });
       });
+      checkFile(file.name, text, vhost);
       /** @type {ImportReport} */
-      const plan = JSON.parse(await askForText('POST', `import-plan${scopePath(vhost)}`, text));
+      const plan = parseJson(await askForText('POST', `import-plan${scopePath(vhost)}`, text));
       const next = plan.errors?.length
         ? element('p', { class: 'refusal' }, 'The broker would refuse this file. Correct the errors, and preview it again.')
         : element('div', { class: 'tools' },

@@ -4,12 +4,12 @@
 import { get, path, post, put, remove } from '../api.js';
 import { confirmed } from '../components/dialog.js';
 import { differenceList } from '../components/differences.js';
-import { requireNewName } from '../components/form-dialog.js';
+import { requireNewName, requireUnchanged } from '../components/form-dialog.js';
 import { badge, button, card, counted, group, loaded, note, onDemand, sentence } from '../components/layout.js';
 import { consequenceTable } from '../components/queue-changes.js';
 import { readHints, settingsEditor } from '../components/settings-editor.js';
 import { element, link, show } from '../elements.js';
-import { count } from '../figures.js';
+import { count, visible, withNames } from '../figures.js';
 import { bareForm, facts, moveOn, tell } from '../parts.js';
 import { may } from '../session.js';
 import { list, number, table } from '../table.js';
@@ -43,7 +43,7 @@ function policyList(kind, title) {
   /** @type {Column<Policy>[]} */
   const columns = [
     { title: 'Name', field: 'name', show: (name, { vhost, origin, additive }) => element('span', { class: 'badges' },
-      mayEdit(kind) ? link(name, kind, vhost, name) : name, additive && badge('additive'), origin === 'file' && badge('from a file')) },
+      mayEdit(kind) ? link(name, kind, vhost, name) : visible(name), additive && badge('additive'), origin === 'file' && badge('from a file')) },
     { title: 'Virtual host', field: 'vhost' },
     { title: 'Pattern', field: 'pattern', show: (pattern) => element('code', {}, pattern) },
     { title: 'Applies to', field: 'apply-to' },
@@ -119,7 +119,7 @@ function editor(kind, hints, initial, isNew) {
     ...(isNew ? identity : []),
     ['pattern', 'Pattern', { value: initial.pattern, required: isNew, placeholder: '^orders\\.', help: 'A regular expression, matched anywhere in the name.' }],
     ['apply-to', 'Apply to', { choices: [...new Set([...targets, appliesTo])], value: appliesTo }],
-    ['priority', 'Priority', { type: 'number', step: 'any', value: initial.priority ?? 0, help: `Only the matching ${NOUNS[kind]} with the highest priority applies.` }],
+    ['priority', 'Priority', { type: 'number', value: initial.priority ?? 0, help: `Only the matching ${NOUNS[kind]} with the highest priority applies.` }],
     ...(isOperator ? [] : [additive]),
     ['definition', 'Definition', { control }],
   ];
@@ -137,15 +137,17 @@ function editor(kind, hints, initial, isNew) {
     const own = `${kind}/${path`${vhost}/${name}`}`;
     clearPreview();
     const submittedAt = edits;
-    if (isNew) {
-      await requireNewName(`${kind}/${path`${vhost}`}`, NOUNS[kind], name);
-    }
+    const requireNoConflict = async () =>
+      (isNew ? requireNewName(`${kind}/${path`${vhost}`}`, NOUNS[kind], name) : requireUnchanged(initial, await get(own)));
+    await requireNoConflict();
     const plan = await post(`${own}/plan`, policy);
     if (edits === submittedAt) {
       show(preview, planReport(plan));
     }
     const isLoss = plan.consequences.some((/** @type {Consequence} */ { is_loss: destroys }) => destroys);
     if (pressed === 'Save' && (!isLoss || await confirmed('Destroy stored messages?', 'Save', consequenceTable(plan)))) {
+      // The question may have been open for long.
+      await requireNoConflict();
       await put(own, policy);
       const warning = plan.consequences.find((/** @type {Consequence} */ own) => own.is_warning);
       tell(`${sentence(NOUNS[kind])} ${name} saved${warning ? `, but ${warning.text}` : ''}`);
@@ -195,10 +197,10 @@ const readOnly = (policy) => card('Defined in a policy file',
  */
 export function policyPage(kind, vhost, name) {
   const own = `${kind}/${path`${vhost}/${name}`}`;
-  const what = `${NOUNS[kind]} ${name}`;
+  const what = withNames`${NOUNS[kind]} ${name}`;
   const deleteButton = button('Delete', async () => {
     const plan = await post(`${own}/plan?delete=true`);
-    if (await confirmed(`Delete the ${NOUNS[kind]} "${name}"?`, 'Delete', ...planReport(plan))) {
+    if (await confirmed(withNames`Delete the ${NOUNS[kind]} "${name}"?`, 'Delete', ...planReport(plan))) {
       await remove(own);
       tell(`Delete ${what}: done`);
       moveOn('#/policies');

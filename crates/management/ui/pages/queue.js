@@ -15,7 +15,7 @@ import { argumentsButton, earlierArguments, overrideButton, overrideTable, readE
 import { deliveryButtons, pauseEnd } from '../components/queue-controls.js';
 import { replicas } from '../components/replicas.js';
 import { element, link, show } from '../elements.js';
-import { bytes, count, duration, rate, time } from '../figures.js';
+import { bytes, count, duration, rate, time, withNames } from '../figures.js';
 import { getForm, publishForm } from '../messages.js';
 import { action, facts, live, state } from '../parts.js';
 import { may } from '../session.js';
@@ -130,7 +130,7 @@ function messagesTab(queue) {
     ['state', 'State', { choices: [['', 'any'], 'ready', 'unacked', 'delayed', 'dead-lettering'] }],
     HEADER_FIELD,
     ['message_id', 'Message ID', {}],
-    ['offset', 'Skip', { type: 'number', min: 0, placeholder: '0' }],
+    ['skip', 'Skip', { type: 'number', min: 0, placeholder: '0' }],
   ], ['Move']);
   return [browser, publishForm(queue.vhost, '', queue.name), getForm(queuePath(queue))];
 }
@@ -199,7 +199,12 @@ const TABS = new Map([
 function actionsOf(queue) {
   const { vhost, name, policy } = queue;
   const own = queuePath(queue);
-  const where = `the queue "${name}" in "${vhost}"`;
+  const where = withNames`the queue "${name}" in "${vhost}"`;
+  /** @type {(question: string, field: string, noun: string) => () => Promise<string>} */
+  const withCount = (question, field, noun) => async () => {
+    const { [field]: present } = await get(`${own}?columns=${field}`);
+    return `${question} ${present === undefined ? 'Their number is unknown.' : `It has ${counted(present, noun)} now.`}`;
+  };
   const edit = policy ? link('Edit policy', 'policies', vhost, policy) : link('Add a policy', 'new-policy', vhost, name);
   edit.className = 'button';
   const find = link('Find a message', 'search', vhost, name);
@@ -209,8 +214,9 @@ function actionsOf(queue) {
     overrideButton(queue),
     may('policymaker') && edit,
     ...(isStream(queue) ? [] : deliveryButtons(queue)),
-    !isStream(queue) && action('Purge', `Purge queue ${name}`, `Delete all ready messages from ${where}?`, () => remove(`${own}/contents`)),
-    action('Delete', `Delete queue ${name}`, `Delete ${where} with all its messages?`, () => remove(own), '#/queues'),
+    !isStream(queue) && action('Purge', `Purge queue ${name}`,
+      withCount(`Delete all ready messages from ${where}?`, 'messages_ready', 'ready message'), () => remove(`${own}/contents`)),
+    action('Delete', `Delete queue ${name}`, withCount(`Delete ${where} with all its messages?`, 'messages', 'message'), () => remove(own), '#/queues'),
   ];
 }
 

@@ -1,9 +1,9 @@
 // The list of queues, and the form that declares one.
 
 /** @import { BulkAction, Column, Content, Field, Named, Page, Queue } from '../types.js' */
-import { path, put, remove } from '../api.js';
+import { invalid, path, put, remove } from '../api.js';
 import { QUEUE_FEATURE_FIELDS, queueBadges } from '../components/badges.js';
-import { formButton } from '../components/form-dialog.js';
+import { formButton, requireNewName } from '../components/form-dialog.js';
 import { badge } from '../components/layout.js';
 import { readHints, settingsEditor } from '../components/settings-editor.js';
 import { element, link } from '../elements.js';
@@ -98,7 +98,11 @@ export function declareQueueButton(title, queue) {
     ];
   }
   return formButton(title, 'Declare', fieldsOf, async ({ vhost, name, type, given, ...declaration }) => {
+    if ('x-queue-type' in given) {
+      throw invalid('Arguments: remove x-queue-type, and choose it in the field Type.');
+    }
     const own = queuePath({ vhost, name });
+    await requireNewName(path`queues/${vhost}`, 'queue', name);
     await put(own, { ...declaration, arguments: { 'x-queue-type': type, ...given } });
     return { notice: `Queue ${name} declared`, next: `#/${own}` };
   });

@@ -7,7 +7,7 @@ import { badge, button, card, counted, note, sentence } from '../components/layo
 import { HEADER_FIELD } from '../components/message-browser.js';
 import { messageDisclosure } from '../components/message.js';
 import { element, link, show } from '../elements.js';
-import { count, time } from '../figures.js';
+import { count, time, visible } from '../figures.js';
 import { bareForm } from '../parts.js';
 import { number, table } from '../table.js';
 import { vhostField } from '../vhosts.js';
@@ -55,16 +55,21 @@ function removalTables(vhost, removals) {
   });
 }
 
-/** @param {SearchGap[]} gaps Those of all steps. */
-function gapTable(gaps) {
+/**
+ * @param {SearchGap[]} gaps Those of all steps.
+ * @param {boolean} isFound The gaps then matter less, so they open on request.
+ */
+function gapTable(gaps, isFound) {
   const rows = [...new Set(gaps.map(({ text }) => text))].map((text) => {
     const same = gaps.filter((gap) => gap.text === text);
     const named = [...new Set(same.flatMap((gap) => gap.names))];
     const names = named.slice(0, GAP_NAMES_MAX);
     const more = same.reduce((sum, gap) => sum + gap.count - gap.names.length, named.length - names.length);
-    return { why: sentence(text), what: names.join(', ') + (more > 0 ? ` and ${count(more)} more` : '') };
+    return { why: sentence(text), what: [...names.map(visible), ...(more > 0 ? [`and ${count(more)} more`] : [])] };
   });
-  return rows.length > 0 && table('Not covered', [{ title: 'Why', field: 'why' }, { title: 'What', field: 'what' }], rows);
+  const lines = (/** @type {string[]} */ names) => names.map((name) => element('div', {}, name));
+  const shown = rows.length > 0 && table('Not covered', [{ title: 'Why', field: 'why' }, { title: 'What', field: 'what', show: lines }], rows);
+  return shown && isFound ? element('details', {}, element('summary', { class: 'quiet' }, 'What the search has not covered'), shown) : shown;
 }
 
 /**
@@ -74,7 +79,9 @@ function gapTable(gaps) {
  */
 async function search(output, { vhost: chosen, ...conditions }) {
   const vhost = String(chosen);
-  const query = new URLSearchParams(Object.entries(conditions).filter(([, value]) => value).map(([key, value]) => [key, String(value)]));
+  // A pasted ID often brings spaces with it.
+  const given = Object.entries(conditions).map(([key, value = '']) => [key, key.endsWith('_id') ? String(value).trim() : String(value)]);
+  const query = new URLSearchParams(given.filter(([, value]) => value));
   history.replaceState(null, '', `#/search?${new URLSearchParams([['vhost', vhost], ...query])}`);
   let isStopped = false;
   const stop = button('Stop', () => {
@@ -102,7 +109,7 @@ async function search(output, { vhost: chosen, ...conditions }) {
       removals.push(...step.removals);
       gaps.push(...step.not_covered);
       messages.append(...step.messages.map((found) => messageCard(vhost, found)));
-      show(rest, removalTables(vhost, removals), gapTable(gaps));
+      show(rest, removalTables(vhost, removals), gapTable(gaps, messages.childElementCount > 0));
       extent = `${counted(messages.childElementCount, 'message')} and ${counted(removals.length, 'removal')} found. `
         + `${counted(examined, 'message')} read, ${count(done)} of ${counted(step.queues_total, 'queue')} done.`;
       status.textContent = `Searching: ${extent}`;

@@ -5,7 +5,7 @@ import { Refusal, get, path, remove } from '../api.js';
 import { card, tiles } from '../components/layout.js';
 import { messagePages } from '../components/message-browser.js';
 import { messageDisclosure } from '../components/message.js';
-import { bytes, count, rate, time } from '../figures.js';
+import { bytes, count, rate, time, withNames } from '../figures.js';
 import { action, bareForm, live } from '../parts.js';
 import { number, table } from '../table.js';
 import { queuePath } from './queues.js';
@@ -41,7 +41,7 @@ export function namedOffsets(stream) {
     number('Next offset', 'next_offset'),
     number('Lag', 'lag'),
     { title: 'Actions', field: 'name', show: (name) => action('Delete', `Delete offset ${name}`,
-      `Delete the offset "${name}"? The next consumer with this name starts where its x-stream-offset says.`,
+      withNames`Delete the offset "${name}"? The next consumer with this name starts where its x-stream-offset says.`,
       () => remove(`${own}${path`/${name}`}`)) },
   ];
   const read = () => get(`${own}?page=1&page_size=${OFFSETS_MAX}&sort=lag&sort_reverse=true`);

@@ -1,19 +1,33 @@
 // Users, and the page of all permissions.
 
 /** @import { Column, Content, Field, Page, User } from '../types.js' */
-import { Refusal, get, path, put, remove } from '../api.js';
-import { formButton, requireNewName } from '../components/form-dialog.js';
+import { Refusal, get, invalid, path, put, remove } from '../api.js';
+import { editButton, formButton, requireNewName } from '../components/form-dialog.js';
 import { badge, card, loaded } from '../components/layout.js';
 import { permissionButtons, permissionLists } from '../components/permissions.js';
 import { element, link } from '../elements.js';
+import { withNames } from '../figures.js';
 import { action, facts, live } from '../parts.js';
+import { currentUser } from '../session.js';
 import { list } from '../table.js';
 
-/** @param {string[]} tags */
-const tagsField = (tags) => /** @type {Field} */ (['tags', 'Tags', {
-  value: tags.join(', '),
-  help: 'Any of administrator, monitoring, policymaker and management, with commas between them. Without a tag, the user can only use AMQP.',
-}]);
+/** What each tag allows. */
+const TAGS = new Map([
+  ['management', 'Uses this UI in its own virtual hosts.'],
+  ['policymaker', 'Also sets policies, shovels and upstreams there.'],
+  ['monitoring', 'Also sees all connections and the nodes.'],
+  ['administrator', 'Manages everything. Without any tag, a user can only use AMQP.'],
+]);
+const TAG_FIELD = 'tag:';
+const DELETION = 'Its permissions are deleted too, its connections are closed, and the shovels and upstreams that it has set stop working.';
+
+/**
+ * A checkbox for each known tag, and for each other one that the user has.
+ * @param {string[]} tags
+ * @returns {Field[]}
+ */
+const tagFields = (tags) => [...new Set([...TAGS.keys(), ...tags])]
+  .map((tag) => [TAG_FIELD + tag, `Tag ${tag}`, { type: 'checkbox', checked: tags.includes(tag), help: TAGS.get(tag) }]);
 
 /**
  * @param {string} label
@@ -33,8 +47,17 @@ function checkedPassword({ password, repeated }) {
   return password;
 }
 
-/** @param {string} tags */
-const tagList = (tags) => tags.split(',').map((tag) => tag.trim()).filter(Boolean);
+/**
+ * @param {string} name
+ * @param {Record<string, unknown>} values
+ */
+function checkedTags(name, values) {
+  const tags = Object.keys(values).filter((key) => key.startsWith(TAG_FIELD) && values[key]).map((key) => key.slice(TAG_FIELD.length));
+  if (name.includes(':') && tags.some((tag) => TAGS.has(tag))) {
+    throw invalid('A user with a colon in its name cannot log in over HTTP. Choose another name, or give it no tag.');
+  }
+  return tags;
+}
 
 /**
  * @param {string[]} tags
@@ -53,19 +76,25 @@ export function usersPage() {
   const deleteUsers = {
     caption: 'Delete',
     noun: 'user',
-    warning: 'Their permissions are deleted too, and their connections are closed.',
-    run: (/** @type {{name: string}} */ { name }) => remove(path`users/${name}`),
+    warning: `For each user: ${DELETION}`,
+    async run(/** @type {{name: string}} */ { name }) {
+      // The requests run side by side, so the broker could not tell that this one removes the last administrator.
+      if (name === currentUser().name) {
+        throw invalid('You are logged in as this user. Delete it on its own page.');
+      }
+      await remove(path`users/${name}`);
+    },
   };
   const add = formButton('Add a user', 'Add', () => [
     ['name', 'Name', { required: true }],
     ...passwordFields('Password', { help: 'Without one, the user can log in only with a TLS certificate.' }),
-    tagsField([]),
+    ...tagFields([]),
   ], async (values) => {
-    const { name, tags } = values;
-    const password = checkedPassword(values);
+    const { name } = values;
+    const [password, tags] = [checkedPassword(values), checkedTags(name, values)];
     await requireNewName('users', 'user', name);
-    await put(path`users/${name}`, { password, tags: tagList(tags) });
-    return { notice: `User ${name} added. Set permissions to give access to a virtual host.`, next: `#/${path`users/${name}`}` };
+    await put(path`users/${name}`, { password, tags });
+    return { notice: withNames`User ${name} added. Add permissions to give access to a virtual host.`, next: `#/${path`users/${name}`}` };
   });
   return { title: 'Users', actions: [add], parts: [list('Users', 'users', columns, undefined, { bulk: [deleteUsers] })] };
 }
@@ -73,20 +102,22 @@ export function usersPage() {
 /** @param {string} name */
 function editUserButton(name) {
   const own = path`users/${name}`;
-  return formButton(`Edit user ${name}`, 'Save', async () => [
-    tagsField((await get(own)).tags),
+  /** @returns {Promise<User>} */
+  const read = () => get(`${own}?columns=tags,password_hash,hashing_algorithm`);
+  return editButton(`Edit user ${name}`, read, ({ tags }) => [
+    ...tagFields(tags),
     ...passwordFields('New password', { help: 'Leave it empty to keep the password.' }),
     ['removesPassword', 'Remove the password', { type: 'checkbox' }],
-  ], async (values) => {
+  ], async (values, stored) => {
     const password = checkedPassword(values);
     if (password && values.removesPassword) {
       throw new Refusal(0, { reason: 'Either give a new password or remove it, not both.' });
     }
     // A request without credentials removes the password, so the current hash is sent back.
-    const credentials = password || values.removesPassword ? { password } : await get(`${own}?columns=password_hash,hashing_algorithm`);
-    await put(own, { ...credentials, tags: tagList(values.tags) });
-    return { notice: `User ${name} saved` };
-  }, 'Edit');
+    const credentials = password || values.removesPassword ? { password } : stored;
+    await put(own, { ...credentials, tags: checkedTags(name, values) });
+    return { notice: withNames`User ${name} saved` };
+  });
 }
 
 /**
@@ -103,7 +134,7 @@ export function userPage(name) {
     actions: [
       editUserButton(name),
       ...permissionButtons({ user: name }),
-      action('Delete', `Delete user ${name}`, `Delete the user "${name}"?`, () => remove(own), '#/users'),
+      action('Delete', `Delete user ${name}`, withNames`Delete the user "${name}"? ${DELETION}`, () => remove(own), '#/users'),
     ],
     parts: [loaded(`User ${name}`, () => get(own), (_, current) => [
       card('Details', live('Details', current, details)),
