@@ -72,6 +72,9 @@ pub(crate) fn check(
     if definition.destination.keeps_route && !is_administrator(metadata, author) {
         errors.push(ROUTE_NOT_TRUSTED.to_owned());
     }
+    if cycle::is_endless(&definition) {
+        errors.push(cycle::ENDLESS.to_owned());
+    }
     if errors.is_empty() {
         Ok(())
     } else {

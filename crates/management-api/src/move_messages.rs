@@ -84,6 +84,13 @@ pub struct MessageSelector {
     /// A part of the reason that the application gave.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub application_reason: Option<String>,
+    /// That whole reason, up to the 255 bytes that the summary of dead letters shows. An empty text
+    /// selects the messages without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exact_application_reason: Option<String>,
+    /// `ready`, `unacked`, `delayed` or `dead-lettering`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
     /// Headers with these values.
     #[serde(skip_serializing_if = "Map::is_empty")]
     pub headers: Map<String, Value>,

@@ -19,6 +19,9 @@ pub struct Vhost {
     pub tags: Vec<String>,
     /// The type of queues that are declared without one.
     pub default_queue_type: String,
+    /// Whether that type is set for this vhost, instead of being the broker's default.
+    #[serde(default)]
+    pub has_default_queue_type: bool,
     /// Whether deletion protection is enabled.
     pub protected_from_deletion: bool,
     /// The same settings, in the form used by definitions.

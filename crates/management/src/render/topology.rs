@@ -397,6 +397,7 @@ pub(crate) fn vhost(
         description: record.description.to_string(),
         tags: strings(&record.tags),
         default_queue_type: default_kind.name().to_owned(),
+        has_default_queue_type: record.default_queue_type.is_some(),
         protected_from_deletion: record.protected_from_deletion,
         metadata: VhostMetadata {
             description: record.description.to_string(),

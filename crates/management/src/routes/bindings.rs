@@ -259,6 +259,12 @@ async fn one(
 /// without encoding it again.
 // rabbitmq: DELETE /api/bindings/%2F/e/amq.topic/q/orders/orders.%2A, as sent by Ansible's modules
 fn candidate_keys(name: &str) -> [String; 2] {
+    // Browsers cannot send a segment of one or two dots, so these may have an empty hash.
+    let name = match name {
+        ".~" => ".",
+        "..~" => "..",
+        other => other,
+    };
     let (key, hash) = name.split_at(name.find('~').unwrap_or(name.len()));
     let encoded_anew = form_encoded(&key.replace('+', " ")) + hash;
     [name.to_owned(), encoded_anew]

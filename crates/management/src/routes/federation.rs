@@ -42,8 +42,14 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    respond(&api, query, None, false).await
+async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
+    let mut statuses = statuses(&api, None).await;
+    {
+        let metadata = api.broker().metadata();
+        statuses.retain(|status| caller.can_see_vhost(&metadata, &status.id.vhost));
+    }
+    let rows = statuses.iter().map(|status| render_link(&api, status));
+    query.respond_unpaged(rows.collect(), render::json)
 }
 
 async fn list_down(query: ListQuery, State(api): State<Api>) -> Result<Response> {

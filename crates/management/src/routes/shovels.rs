@@ -39,8 +39,11 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-async fn list(query: ListQuery, State(api): State<Api>) -> Response {
-    query.respond_unpaged(shovels(&api, None).await, render::json)
+async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
+    let mut rows = shovels(&api, None).await;
+    let metadata = api.broker().metadata();
+    rows.retain(|row| caller.can_see_vhost(&metadata, &VhostName::new(&row.vhost)));
+    query.respond_unpaged(rows, render::json)
 }
 
 async fn list_of_vhost(

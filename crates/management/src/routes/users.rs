@@ -13,6 +13,7 @@ use management_api::User;
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
+use crate::access::Caller;
 use crate::error::{ApiError, Result};
 use crate::http::json_body::{Body, LargeBody, decode_base64};
 use crate::http::list::ListQuery;
@@ -68,18 +69,27 @@ async fn one(
     ))))
 }
 
-async fn put(Path(user): Path<String>, State(api): State<Api>, body: Body) -> Result<StatusCode> {
+async fn put(
+    caller: Caller,
+    Path(user): Path<String>,
+    State(api): State<Api>,
+    body: Body,
+) -> Result<StatusCode> {
     let user = UserName::new(user);
     if is_protected(&api, &user) {
         return Err(protected());
     }
     let (password_hash, hashing_algorithm) = credentials(&body)?;
+    let tags = tags(&body)?;
+    if !can_administer(&tags, &password_hash) {
+        check_no_lockout(&api, &caller, std::slice::from_ref(&user))?;
+    }
     let outcome = api
         .apply(MetadataChange::PutUser {
             user: user.clone(),
             password_hash,
             hashing_algorithm,
-            tags: tags(&body)?,
+            tags,
         })
         .await?;
     if let Some(limits) = body.policy_value("limits")? {
@@ -87,6 +97,31 @@ async fn put(Path(user): Path<String>, State(api): State<Api>, body: Body) -> Re
             .await?;
     }
     Ok(put_status(&outcome))
+}
+
+fn can_administer(tags: &[Box<str>], password_hash: &str) -> bool {
+    !password_hash.is_empty() && tags.iter().any(|tag| &**tag == "administrator")
+}
+
+/// Refuses a change that takes the administration from these users, if the caller is one of them and
+/// no other administrator could log in. The holder of the operator key needs no user.
+fn check_no_lockout(api: &Api, caller: &Caller, losing: &[UserName]) -> Result<()> {
+    let Some(user) = caller.stored_user().filter(|_| !caller.is_operator) else {
+        return Ok(());
+    };
+    let metadata = api.broker().metadata();
+    let administrators: Vec<&UserName> = metadata
+        .users()
+        .filter(|(_, record)| can_administer(&record.tags, &record.password_hash))
+        .map(|(name, _)| name)
+        .collect();
+    if administrators.contains(&user) && administrators.iter().all(|name| losing.contains(name)) {
+        return Err(ApiError::bad_request(format!(
+            "after this change of user '{user}', no administrator could log in; first give another \
+             user a password and the tag administrator"
+        )));
+    }
+    Ok(())
 }
 
 /// Returns whether the user has the tag `protected`, which forbids changing or deleting it through
@@ -143,24 +178,34 @@ fn credentials(body: &Body) -> Result<(Box<str>, Box<str>)> {
     Ok((hash.into(), algorithm.name().into()))
 }
 
-async fn delete(Path(user): Path<String>, State(api): State<Api>) -> Result<StatusCode> {
+async fn delete(
+    caller: Caller,
+    Path(user): Path<String>,
+    State(api): State<Api>,
+) -> Result<StatusCode> {
     let user = UserName::new(user);
     if is_protected(&api, &user) {
         return Err(protected());
     }
+    check_no_lockout(&api, &caller, std::slice::from_ref(&user))?;
     delete_status(&api.apply(MetadataChange::DeleteUser { user }).await?)
 }
 
-async fn bulk_delete(State(api): State<Api>, LargeBody(body): LargeBody) -> Result<StatusCode> {
+async fn bulk_delete(
+    caller: Caller,
+    State(api): State<Api>,
+    LargeBody(body): LargeBody,
+) -> Result<StatusCode> {
     body.require(&["users"])?;
     let Some(Value::Array(users)) = body.get("users") else {
         return Err(ApiError::bad_request("users must be an array of names"));
     };
     // rabbitmq: unknown and protected users are skipped
-    for user in users.iter().filter_map(Value::as_str).map(UserName::new) {
-        if !is_protected(&api, &user) {
-            api.apply(MetadataChange::DeleteUser { user }).await?;
-        }
+    let names = users.iter().filter_map(Value::as_str).map(UserName::new);
+    let users: Vec<UserName> = names.filter(|user| !is_protected(&api, user)).collect();
+    check_no_lockout(&api, &caller, &users)?;
+    for user in users {
+        api.apply(MetadataChange::DeleteUser { user }).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

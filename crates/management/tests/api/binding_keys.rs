@@ -24,3 +24,18 @@ async fn rabbitmqs_key_is_listed_and_names_the_binding_in_paths() {
     let implicit = admin.get("/api/bindings/%2F/e/amq.default/q/q/q").await;
     assert_eq!(implicit.expect_status(200).json()["routing_key"], "q");
 }
+
+#[tokio::test]
+async fn a_key_of_dots_can_be_named_with_a_tilde() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
+    for key in [".", ".."] {
+        let binding = json!({"routing_key": key});
+        admin.expect_post(201, BINDINGS, binding).await;
+    }
+    admin.remove(&format!("{BINDINGS}/.~")).await;
+    assert_eq!(admin.get_json(BINDINGS).await[0]["routing_key"], "..");
+    admin.remove(&format!("{BINDINGS}/..~")).await;
+    assert_eq!(admin.get_json(BINDINGS).await, json!([]));
+}

@@ -13,7 +13,9 @@ mod disk;
 mod events;
 mod hardening;
 mod history;
+mod links;
 mod lists;
+mod lockout;
 mod messages;
 mod metrics;
 mod moves;
@@ -25,6 +27,7 @@ mod problems;
 mod risks;
 mod route_access;
 mod search;
+mod selections;
 mod streams;
 mod support;
 #[path = "../test_broker/mod.rs"]

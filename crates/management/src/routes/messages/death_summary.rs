@@ -10,7 +10,7 @@ use broker::admin::MessageStateFilter;
 use broker_core::metadata::QueueId;
 use management_api::{DeathGroup, DeathSummary};
 
-use super::filter::{LastDeath, application_reason};
+use super::filter::{LastDeath, application_reason, group_text};
 use super::forward;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
@@ -27,8 +27,6 @@ use crate::state::memory_budget::Reservation;
 const EXAMINED_MAX: usize = 10_000;
 const DURATION_MAX: Duration = Duration::from_secs(5);
 const GROUPS_MAX: usize = 100;
-/// The length to which each text of a group is shortened.
-const TEXT_BYTES_MAX: usize = 255;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new().route(
@@ -94,7 +92,8 @@ type Cause = (String, String, Option<String>);
 
 fn cause_of(properties: &amqp::Properties<'_>) -> Option<Cause> {
     let death = LastDeath::of(properties)?;
-    let short = |text: String| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-    let given = application_reason(properties).map(short);
-    Some((short(death.reason), short(death.queue), given))
+    let short = |text: String| group_text(&text).to_owned();
+    // A filter cannot tell an empty reason from none.
+    let given = application_reason(properties).filter(|text| !text.is_empty());
+    Some((short(death.reason), short(death.queue), given.map(short)))
 }

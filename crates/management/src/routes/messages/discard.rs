@@ -15,7 +15,7 @@ use broker_core::metadata::QueueId;
 use management_api::{DiscardReport, DiscardRequest, MessageSelector, MoveBatch};
 
 use super::delayed::readable_store;
-use super::filter::{LastDeath, matches, matches_everything};
+use super::filter::{LastDeath, matches, matches_everything, matches_state};
 use super::{forward, selection};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
@@ -233,9 +233,10 @@ fn select(api: &Api, queue: QueueId, request: &MoveBatch) -> Result<(DiscardRepo
         more: found.is_partial,
         ..DiscardReport::default()
     };
-    // The key has selected the candidates, and needs no content.
+    // The key has selected the candidates. Like the state, it needs no content.
     let filter = MessageSelector {
         deduplication_key: None,
+        state: None,
         ..request.filter.clone()
     };
     let (memory, mut chosen) = (api.memory().reservation(), Vec::new());
@@ -252,6 +253,7 @@ fn select(api: &Api, queue: QueueId, request: &MoveBatch) -> Result<(DiscardRepo
             MessageState::Unacked { .. } | MessageState::DeadLettering { .. }
         );
         if is_held
+            || !matches_state(&request.filter, &message.state)
             || request
                 .entries
                 .as_ref()
@@ -276,6 +278,7 @@ fn content_matches(filter: &MessageSelector, message: &QueuedMessage) -> bool {
         let properties = amqp::Properties::trusted(view.properties);
         matches(
             filter,
+            &message.state,
             &properties,
             view.routing_key,
             LastDeath::of(&properties).as_ref(),

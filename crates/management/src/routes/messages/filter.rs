@@ -1,17 +1,22 @@
 //! Filters messages: dead letters by the reason, queue and time of their last dead-lettering, and
-//! any message by its headers, properties and routing key. A deduplication key is looked up by
-//! `selection`.
+//! any message by its state, headers, properties and routing key. A deduplication key is looked up
+//! by `selection`.
 
 use std::borrow::Cow;
 
 use amqp::{Properties, SHORT_STRING_BYTES_MAX, Value};
 use broker::RoutingKey;
+use broker::admin::MessageState;
 use management_api::MessageSelector;
 use serde_json::Map;
 
 use crate::error::{ApiError, Result};
 use crate::http::list::ListQuery;
 use crate::render;
+
+const STATES: [&str; 4] = ["ready", "unacked", "delayed", "dead-lettering"];
+/// The length to which the summary of dead letters shortens each text of a group.
+const GROUP_TEXT_BYTES_MAX: usize = 255;
 
 /// The most recent entry of a message's `x-death` header.
 // rabbitmq: x-death, the newest first
@@ -74,9 +79,30 @@ pub(super) fn application_reason(properties: &Properties<'_>) -> Option<String> 
     header.as_str().map(str::to_owned)
 }
 
+/// Returns a text as the summary of dead letters shows it.
+pub(super) fn group_text(text: &str) -> &str {
+    &text[..text.floor_char_boundary(GROUP_TEXT_BYTES_MAX)]
+}
+
+pub(super) fn state_name(state: &MessageState) -> &'static str {
+    match state {
+        MessageState::Ready => "ready",
+        MessageState::Unacked { .. } => "unacked",
+        MessageState::Delayed { .. } | MessageState::Scheduled { .. } => "delayed",
+        MessageState::DeadLettering { .. } => "dead-lettering",
+    }
+}
+
+/// Returns whether the filter allows this state, which is known without reading the message.
+pub(super) fn matches_state(filter: &MessageSelector, state: &MessageState) -> bool {
+    let wanted = filter.state.as_deref();
+    wanted.is_none_or(|wanted| wanted == state_name(state))
+}
+
 /// Returns whether a message meets every condition of the filter.
 pub(super) fn matches(
     filter: &MessageSelector,
+    state: &MessageState,
     properties: &Properties<'_>,
     routing_key: RoutingKey<'_>,
     death: Option<&LastDeath>,
@@ -87,7 +113,8 @@ pub(super) fn matches(
             .as_ref()
             .is_none_or(|wanted| found == Some(wanted.as_bytes()))
     };
-    if !is_equal(&filter.message_id, properties.message_id())
+    if !matches_state(filter, state)
+        || !is_equal(&filter.message_id, properties.message_id())
         || !is_equal(&filter.correlation_id, properties.correlation_id())
         || !is_equal(&filter.message_type, properties.type_())
         || !is_equal(
@@ -109,6 +136,11 @@ pub(super) fn matches(
     }
     if let Some(part) = &filter.application_reason
         && !application_reason(properties).is_some_and(|reason| reason.contains(part.as_str()))
+    {
+        return false;
+    }
+    if let Some(wanted) = &filter.exact_application_reason
+        && group_text(&application_reason(properties).unwrap_or_default()) != group_text(wanted)
     {
         return false;
     }
@@ -155,6 +187,8 @@ pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageSelector> {
         reason: text("reason"),
         died_in: text("died_in"),
         application_reason: text("application_reason"),
+        exact_application_reason: text("exact_application_reason"),
+        state: text("state"),
         headers,
         older_than_ms: query.number("older_than_ms")?,
         newer_than_ms: query.number("newer_than_ms")?,
@@ -167,8 +201,15 @@ pub(super) fn filter_from_query(query: &ListQuery) -> Result<MessageSelector> {
     })
 }
 
-/// Refuses a type or a routing key that no message can have.
-pub(super) fn check_lengths(filter: &MessageSelector) -> Result<()> {
+/// Refuses a state, a type or a routing key that no message can have.
+pub(super) fn check(filter: &MessageSelector) -> Result<()> {
+    if let Some(state) = filter.state.as_deref()
+        && !STATES.contains(&state)
+    {
+        let expected = STATES.join(", ");
+        let reason = format!("unknown state '{state}'; expected one of {expected}");
+        return Err(ApiError::bad_request(reason));
+    }
     for (name, text) in [
         ("type", &filter.message_type),
         ("routing_key", &filter.routing_key),
@@ -187,7 +228,11 @@ pub(super) fn check_lengths(filter: &MessageSelector) -> Result<()> {
 
 /// Returns whether the filter has a condition that a node of 0.5.0 does not know.
 pub(super) fn needs_upgrade(filter: &MessageSelector) -> bool {
-    filter.priority.is_some() || filter.message_type.is_some() || filter.routing_key.is_some()
+    filter.priority.is_some()
+        || filter.message_type.is_some()
+        || filter.routing_key.is_some()
+        || filter.exact_application_reason.is_some()
+        || filter.state.is_some()
 }
 
 /// Returns whether the filter has no conditions.
@@ -236,6 +281,7 @@ mod tests {
         let key = RoutingKey::new(b"dead");
         matches(
             &filter,
+            &MessageState::Ready,
             &properties,
             key,
             death.as_ref(),
@@ -278,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_priority_the_type_and_the_original_key_are_conditions_that_need_the_upgrade() {
+    fn the_conditions_that_0_5_0_does_not_know_need_the_upgrade() {
         for (condition, is_met) in [
             (json!({"priority": 5}), true),
             (json!({"priority": 0}), false),
@@ -286,6 +332,11 @@ mod tests {
             (json!({"type": "inv"}), false),
             (json!({"routing_key": "new.eu"}), true),
             (json!({"routing_key": "dead"}), false),
+            (json!({"state": "ready"}), true),
+            (json!({"state": "delayed"}), false),
+            (json!({"exact_application_reason": "no such order"}), true),
+            (json!({"exact_application_reason": "no such"}), false),
+            (json!({"exact_application_reason": ""}), false),
         ] {
             let filter: MessageSelector = serde_json::from_value(condition.clone()).expect("valid");
             assert!(needs_upgrade(&filter), "{condition}");

@@ -65,22 +65,25 @@ pub(super) async fn run_on(
 
 /// Refuses an invalid filter, and what a leader that still runs 0.5.0 would ignore or fail to read.
 fn check_filter(work: &QueueOperationKind, api: &Api, query: &ListQuery) -> Result<()> {
-    let from_query;
+    let mut from_query;
     let (selector, has_cursor) = match work {
         QueueOperationKind::Peek | QueueOperationKind::Unacked => {
             from_query = filter::filter_from_query(query)?;
+            filter::check(&from_query)?;
+            // In a query, 0.5.0 knows the state too.
+            from_query.state = None;
             (&from_query, false)
         }
         QueueOperationKind::Move(request)
         | QueueOperationKind::Discard(request)
         | QueueOperationKind::DiscardDelayed(request) => {
+            filter::check(&request.filter)?;
             (&request.filter, request.cursor.is_some())
         }
         QueueOperationKind::Deaths | QueueOperationKind::Groups => return Ok(()),
     };
-    filter::check_lengths(selector)?;
     let what = if filter::needs_upgrade(selector) {
-        "a filter by priority, type or routing key"
+        "a filter by priority, type, routing key, state or exact reason"
     } else if has_cursor {
         "the cursor of a redrive"
     } else {

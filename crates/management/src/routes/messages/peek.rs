@@ -7,7 +7,9 @@ use broker_core::metadata::QueueId;
 use management_api::{MessageSelector, QueuedMessage};
 
 use super::death::render_death;
-use super::filter::{LastDeath, filter_from_query, matches, matches_everything};
+use super::filter::{
+    self, LastDeath, filter_from_query, matches, matches_everything, matches_state, state_name,
+};
 use super::forward;
 use super::{RESPONSE_COPIES, content, rendered_bytes};
 use crate::access::Caller;
@@ -47,8 +49,6 @@ pub(super) const PEEK_COUNT_MAX: usize = 1_000;
 const SCANNED_MAX: usize = 100_000;
 /// The default number of bytes returned of each message body.
 pub(super) const PEEK_TRUNCATE_DEFAULT: usize = 64 << 10;
-
-const STATES: [&str; 4] = ["ready", "unacked", "delayed", "dead-lettering"];
 
 /// The parameters that select a page of messages.
 pub(super) const PAGE_QUERY: &[QueryParameter] = PEEK_QUERY.split_at(3).0;
@@ -102,6 +102,12 @@ const PEEK_QUERY: &[QueryParameter] = &[
         name: "application_reason",
         json_type: "string",
         description: "Only dead letters whose application's reason contains this text.",
+    },
+    QueryParameter {
+        name: "exact_application_reason",
+        json_type: "string",
+        description: "Only messages with exactly this application's reason, or with none if it is \
+                      empty.",
     },
     QueryParameter {
         name: "header",
@@ -174,7 +180,6 @@ pub(super) struct PeekOptions {
     offset: usize,
     count: usize,
     truncate: usize,
-    state: Option<String>,
     filter: MessageSelector,
 }
 
@@ -185,12 +190,8 @@ impl PeekOptions {
                 "only a stream can be read from a time",
             ));
         }
-        let state = query.get("state");
-        if let Some(state) = state.filter(|state| !STATES.contains(state)) {
-            let expected = STATES.join(", ");
-            let reason = format!("unknown state '{state}'; expected one of {expected}");
-            return Err(ApiError::bad_request(reason));
-        }
+        let filter = filter_from_query(query)?;
+        filter::check(&filter)?;
         let after: Option<u64> = query.number("after")?;
         let count: usize = query.number("count")?.unwrap_or(PEEK_COUNT_DEFAULT);
         Ok(Self {
@@ -198,8 +199,7 @@ impl PeekOptions {
             offset: query.number("offset")?.unwrap_or(0),
             count: count.min(PEEK_COUNT_MAX),
             truncate: query.number("truncate")?.unwrap_or(PEEK_TRUNCATE_DEFAULT),
-            state: state.map(str::to_owned),
-            filter: filter_from_query(query)?,
+            filter,
         })
     }
 }
@@ -236,7 +236,7 @@ pub(super) fn read_page(
         messages: Vec::new(),
         bytes: 0,
     };
-    if options.state.is_none() && matches_everything(&options.filter) {
+    if matches_everything(&options.filter) {
         page.fill(which)?
     } else {
         page.fill_filtered(which)?
@@ -267,7 +267,7 @@ impl PeekPage<'_> {
         Ok(())
     }
 
-    /// Adds the messages that match the state and the filter, after the first `offset` of them.
+    /// Adds the messages that match the filter, after the first `offset` of them.
     fn fill_filtered(&mut self, which: MessageStateFilter) -> Result<()> {
         let (broker, options, now_ms) = (self.api.broker(), self.options, wall_ms());
         let (mut first, mut offset) = (options.first_entry, options.offset);
@@ -279,8 +279,7 @@ impl PeekPage<'_> {
                 if self.is_full() {
                     return Ok(());
                 }
-                let state = state_name(&listed.state);
-                if options.state.as_deref().is_some_and(|it| it != state) {
+                if !matches_state(&options.filter, &listed.state) {
                     continue;
                 }
                 let message = self.load(listed)?;
@@ -289,6 +288,7 @@ impl PeekPage<'_> {
                     let death = LastDeath::of(&properties);
                     matches(
                         &options.filter,
+                        &message.state,
                         &properties,
                         view.routing_key,
                         death.as_ref(),
@@ -325,15 +325,6 @@ impl PeekPage<'_> {
             self.options.truncate,
             self.api.node(),
         ));
-    }
-}
-
-fn state_name(state: &MessageState) -> &'static str {
-    match state {
-        MessageState::Ready => "ready",
-        MessageState::Unacked { .. } => "unacked",
-        MessageState::Delayed { .. } | MessageState::Scheduled { .. } => "delayed",
-        MessageState::DeadLettering { .. } => "dead-lettering",
     }
 }
 
