@@ -33,8 +33,9 @@ export async function eventually(check) {
 
 /**
  * @typedef {object} Broker
- * @property {{amqp: string, http: string}[]} nodes The URLs of each node, in the order of their numbers.
+ * @property {{amqp: string, http: string, https?: string}[]} nodes The URLs of each node, in the order of their numbers.
  * @property {(method: string, path: string, body?: unknown) => Promise<any>} api Calls the first node's API.
+ * @property {(method: string, path: string, body?: unknown) => Promise<string>} text The same, without rounding integers.
  * @property {string[]} log
  * @property {() => Promise<void>} stop
  */
@@ -72,7 +73,8 @@ export async function startBroker(binaries, nodeCount, settings = []) {
         const { amqp, http, number = '1' } = readyLine.exec(line)?.groups ?? {};
         if (amqp) {
           // The nodes become ready in any order.
-          nodes[Number(number) - 1] = { amqp: `amqp://guest:guest@${amqp}`, http: `http://${http}/` };
+          const tls = /\bmanagement[_-]tls=(\S+)/.exec(line)?.[1];
+          nodes[Number(number) - 1] = { amqp: `amqp://guest:guest@${amqp}`, http: `http://${http}/`, https: tls && `https://${tls}/` };
         }
         if (nodes.filter(Boolean).length === nodeCount) {
           ready(undefined);
@@ -81,18 +83,20 @@ export async function startBroker(binaries, nodeCount, settings = []) {
     }
   });
 
-  /** @type {Broker['api']} */
-  async function api(method, path, body) {
+  /** @type {Broker['text']} */
+  async function text(method, path, body) {
     const headers = { authorization: `Basic ${btoa('guest:guest')}`, connection: 'close' };
     const response = await fetch(`${nodes[0].http}api/${path}`, { method, headers, body: JSON.stringify(body) });
-    const text = await response.text();
-    assert.ok(response.ok, `${method} ${path}: ${response.status} ${text}`);
-    return text ? JSON.parse(text) : undefined;
+    const answer = await response.text();
+    assert.ok(response.ok, `${method} ${path}: ${response.status} ${answer}`);
+    return answer;
   }
+  /** @type {Broker['api']} */
+  const api = (...request) => text(...request).then((answer) => (answer ? JSON.parse(answer) : undefined));
   async function stop() {
     // A node's data is thrown away, so it need not shut down. `sluicectl` stops its nodes however it ends.
     child.kill('SIGKILL');
     await exited;
   }
-  return { nodes, api, log, stop };
+  return { nodes, api, text, log, stop };
 }

@@ -30,7 +30,6 @@ export async function hostileNamesAndBodiesStayText({ ui }) {
   await ui.fill({ Payload: HOSTILE_BODY, 'Headers (JSON)': JSON.stringify({ [HOSTILE_NAME]: 'null' }) });
   await ui.press('Publish');
   await ui.sees(/^Published$/);
-  await ui.press('Reload');
   const message = ui.find('list', 'Messages');
   await message.locator('summary').click();
   assert.equal(await message.getByLabel('Payload').textContent(), HOSTILE_BODY);
@@ -93,14 +92,12 @@ export async function groupsAreListedAndAScheduledMessageIsDiscarded({ ui, broke
 
   await ui.openTab('Messages');
   await ui.press('Discard…');
-  await ui.press('Discard', ui.dialog);
-  await ui.sees('Select messages or set a filter first', ui.dialog);
-  await ui.press('Close dialog', ui.dialog);
+  await ui.isTold('Select messages or set a filter first');
   await ui.fill({ 'Message ID': 'job-2' });
   await ui.press('Filter');
   await ui.find('list', 'Messages').getByText('now', { exact: true }).first().waitFor({ state: 'detached' });
   await ui.press('Discard…');
-  await ui.press('Discard', ui.dialog);
+  await ui.press('Discard 1 message', ui.dialog);
   await ui.sees('1 message discarded', ui.dialog);
   await ui.press('Close dialog', ui.dialog);
   assert.equal((await broker.api('GET', 'queues/%2F/jobs')).messages, 1);
@@ -206,18 +203,18 @@ export async function aUserIsEditedWithoutLosingThePassword({ ui, broker }) {
   const { password_hash: hash } = await broker.api('GET', 'users/support');
 
   await ui.press('Edit user support');
-  await ui.fill({ Tags: 'management' }, ui.dialog);
+  await ui.fill({ 'Tag management': true }, ui.dialog);
   await ui.press('Save', ui.dialog);
   await ui.isTold('User support saved');
   const user = await broker.api('GET', 'users/support');
   assert.deepEqual([user.tags, user.password_hash], [['management'], hash]);
 
-  await ui.press('Set permissions');
+  await ui.press('Add permissions');
   await ui.fill({ Configure: '^$', Write: '^$', Read: '^$' }, ui.dialog);
-  await ui.press('Save', ui.dialog);
-  await ui.press('Set topic permissions');
+  await ui.press('Add', ui.dialog);
+  await ui.press('Add topic permissions');
   await ui.fill({ Exchange: 'events', Write: '^invoice\\.' }, ui.dialog);
-  await ui.press('Save', ui.dialog);
+  await ui.press('Add', ui.dialog);
   await ui.sees('^invoice\\.', ui.find('region', 'Topic permissions'));
 }
 
@@ -232,9 +229,8 @@ export async function thePolicyEditorHasHintsAndShowsRefusals({ ui, broker, revi
   await ui.sees(hints.find(({ name }) => name === 'max-length').description);
   await ui.fill({ 'max-length': -5 });
   ui.expectedRefusals.add(/policies\/%2F\/archive\/plan$/);
-  const refusal = ui.page.waitForResponse((response) => response.request().method() === 'POST');
   await ui.press('Save');
-  await ui.sees((await (await refusal).json()).reason.trim());
+  await ui.sees(/^-5 is not a valid/);
   await review('policy-refused');
   await ui.fill({ 'max-length': 5 });
   await ui.press('Save');
@@ -363,13 +359,7 @@ export async function theThemeAndTheRefreshCanBeChosen({ ui }) {
 
 /** @type {Test} */
 export async function aUserWithFewRightsSeesReasonsAndNoAdministration({ ui }) {
-  await ui.goTo('Overview');
-  // A refresh can start between the logout and the reload that follows it.
-  const everything = /api/;
-  ui.expectedRefusals.add(everything);
-  await Promise.all([ui.page.waitForEvent('load'), ui.press('Log out', ui.page.getByRole('banner'))]);
-  ui.expectedRefusals.delete(everything);
-  await ui.logIn('support', 'secret');
+  await ui.switchUser('support', 'secret');
   await ui.sees('compatible with RabbitMQ');
   assert.equal(await ui.page.getByRole('link', { name: 'Cluster', exact: true }).count(), 0);
   await ui.goTo('Admin', 'Policies');
@@ -379,8 +369,7 @@ export async function aUserWithFewRightsSeesReasonsAndNoAdministration({ ui }) {
   await ui.goTo('Queues');
   await ui.follow('orders', 'orders');
   ui.expectedRefusals.add(/orders\/contents$/);
-  const refusal = ui.page.waitForResponse(/orders\/contents$/);
   await ui.press('Purge queue orders');
   await ui.press('Purge', ui.dialog);
-  await ui.isTold((await (await refusal).json()).reason);
+  await ui.isTold('Access refused. Your permissions');
 }

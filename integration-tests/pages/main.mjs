@@ -2,19 +2,23 @@
 //
 //   BINARIES_DIR                the directory of sluicemq and sluicectl
 //   SLUICEMQ_TEST_PAGES_NODES   the number of nodes; 1 by default
-//   SLUICEMQ_TEST_PAGES_ONLY    `incidents` runs only the tests of incidents.mjs
+//   SLUICEMQ_TEST_PAGES_ONLY    `incidents` or `rules` runs only that list of tests
 //   SLUICEMQ_TEST_SCREENSHOTS   a directory for screenshots of every page
 //   SLUICEMQ_TEST_CHROMIUM      the browser, if it is not on the PATH
 
 import { startBroker } from './broker.mjs';
 import * as features from './features.mjs';
+import * as forms from './forms.mjs';
 import * as incidents from './incidents.mjs';
 import * as links from './links.mjs';
+import * as logins from './logins.mjs';
 import * as maintenance from './maintenance.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
 import { assertFitsAPhone } from './overflow.mjs';
 import * as queueControls from './queue-controls.mjs';
+import * as reasons from './reasons.mjs';
 import { stage } from './scene.mjs';
+import * as selections from './selections.mjs';
 import * as tour from './tour.mjs';
 import * as troubleshooting from './troubleshooting.mjs';
 
@@ -23,6 +27,7 @@ import * as troubleshooting from './troubleshooting.mjs';
  * @property {import('./operator.mjs').Operator} ui
  * @property {import('./broker.mjs').Broker} broker
  * @property {import('./scene.mjs').Scene} scene
+ * @property {string} binaries
  * @property {(name?: string) => Promise<void>} review Checks that the current page fits a phone. If screenshots are
  *   requested, it saves them under the name.
  *
@@ -38,9 +43,31 @@ const INCIDENTS = [
   incidents.aBlockedQueueIsOverriddenAndItsArgumentsAreChanged,
 ];
 
+/** These too. Each compares what a page said with what the broker then holds, and removes what it has added. */
+const RULES = [
+  selections.aDiscardAndAMoveTakeTheListedMessages,
+  selections.aGroupOfDeadLettersIsRedrivenAlone,
+  selections.aHeaderSelectsTheSameMessagesAndTheListFollowsAPurge,
+  forms.unitsAndLargeIntegersReachTheBroker,
+  forms.aPublishedMessageIsWhatWasTyped,
+  forms.addingNeverOverwrites,
+  forms.savingOverAnotherChangeIsAConflict,
+  forms.aVirtualHostKeepsTheDefaultQueueTypeOfTheBroker,
+  forms.theLastAdministratorStaysOne,
+  forms.anOverrideEndsByItself,
+  links.linksAreEditedWithoutLosingAKeyOrAPassword,
+  links.aLinkThatWouldFeedItselfIsRefused,
+  links.aPolicymakerManagesItsShovelAndOthersSeeNoButtons,
+  reasons.reasonsNameTheFieldOrTheObject,
+  reasons.namesThatDifferInSpacesLookDifferent,
+  reasons.aBindingWithADotIsRemoved,
+  logins.theTlsListenerServesTheUiAndSingleSignOn,
+];
+
+const LISTS = new Map([['incidents', INCIDENTS], ['rules', RULES]]);
 const only = process.env.SLUICEMQ_TEST_PAGES_ONLY;
-if (only && only !== 'incidents') {
-  throw new Error(`SLUICEMQ_TEST_PAGES_ONLY is "${only}"; expected "incidents"`);
+if (only && !LISTS.has(only)) {
+  throw new Error(`SLUICEMQ_TEST_PAGES_ONLY is "${only}"; expected "incidents" or "rules"`);
 }
 
 /**
@@ -48,7 +75,7 @@ if (only && only !== 'incidents') {
  * The features come first, because the broker needs some seconds to call a consumer stuck.
  * @type {Test[]}
  */
-const TESTS = only ? [features.loginRefusesAWrongPassword, ...INCIDENTS] : [
+const TESTS = only ? [features.loginRefusesAWrongPassword, ...LISTS.get(only)] : [
   features.loginRefusesAWrongPassword,
   features.hostileNamesAndBodiesStayText,
   features.aQueueIsPausedAndDeletedByKeyboard,
@@ -75,6 +102,7 @@ const TESTS = only ? [features.loginRefusesAWrongPassword, ...INCIDENTS] : [
   troubleshooting.aDropIsMarkedAndTheDefaultDeadLetterQueueIsRedriven,
   troubleshooting.deadLettersAreFilteredAndRedrivenByPriority,
   ...INCIDENTS,
+  ...RULES,
   maintenance.theHeaderNamesTheClusterAndChoosesTheVirtualHost,
   maintenance.aBackupIsDownloaded,
   maintenance.aReplicaIsRemovedAndAdded,
@@ -123,7 +151,7 @@ async function review(name) {
   await screenshot(name);
   await assertFitsAPhone(ui);
 }
-const passed = await runTests({ ui, broker, scene, review });
+const passed = await runTests({ ui, broker, scene, binaries, review });
 await ui.close();
 await broker.stop();
 const failed = passed < TESTS.length ? 1 : 0;

@@ -24,13 +24,14 @@ export function findChromium() {
 
 /**
  * @param {string} executablePath
- * @param {string} url The address of the UI.
+ * @param {string[]} origins The address of the UI, and those of others that the browser may visit.
  */
-export async function openBrowser(executablePath, url) {
+export async function openBrowser(executablePath, ...origins) {
   const browser = await playwright.chromium.launch({
     executablePath, args: ['--disable-gpu', '--disable-quic', '--disable-background-networking'],
   });
-  const context = await browser.newContext({ viewport: { width: 1024, height: 900 }, locale: 'en-GB', colorScheme: 'light' });
+  // The certificates are from the tests' own authority.
+  const context = await browser.newContext({ viewport: { width: 1024, height: 900 }, locale: 'en-GB', colorScheme: 'light', ignoreHTTPSErrors: true });
   context.setDefaultTimeout(TIMEOUT_MS);
   const page = await context.newPage();
 
@@ -48,7 +49,7 @@ export async function openBrowser(executablePath, url) {
   });
   page.on('pageerror', (error) => faults.push(`script error: ${error.stack}`));
   page.on('request', (request) => {
-    if (!request.url().replace(/^blob:/, '').startsWith(url)) {
+    if (!origins.some((origin) => request.url().replace(/^blob:/, '').startsWith(origin))) {
       faults.push(`outside request: ${request.url()}`);
     }
   });
@@ -105,6 +106,40 @@ export async function openBrowser(executablePath, url) {
       await isOn(title);
     },
 
+    /**
+     * Opens a page by its address.
+     * @param {string} address
+     * @param {string} title
+     */
+    async open(address, title) {
+      // The UI's listener comes first, so the page has been replaced when this returns.
+      await page.evaluate((hash) => new Promise((opened) => {
+        addEventListener('hashchange', () => opened(undefined), { once: true });
+        location.hash = location.hash === hash ? `${hash}?` : hash;
+      }), `#/${address}`);
+      await isOn(title);
+    },
+
+    /**
+     * Fills in the open dialog, and presses one of its buttons.
+     * @param {string} caption
+     * @param {Record<string, string | number | boolean>} values
+     */
+    async submit(caption, values) {
+      await this.fill(values, dialog);
+      await dialog.locator('[aria-busy=true]').waitFor({ state: 'detached' });
+      await find('button', caption, dialog).click();
+    },
+
+    /**
+     * Waits for a reason in the open dialog, and closes it.
+     * @param {string | RegExp} reason
+     */
+    async isRefused(reason) {
+      await sees(reason, dialog.locator('.refusal'));
+      await find('button', 'Close dialog', dialog).click();
+    },
+
     /** @param {string} name */
     async openTab(name) {
       await find('link', name, main.getByRole('navigation')).click();
@@ -155,6 +190,22 @@ export async function openBrowser(executablePath, url) {
       await page.keyboard.press('Tab');
       await page.keyboard.type(password);
       await page.keyboard.press('Enter');
+    },
+
+    /**
+     * Logs out, and in as another user.
+     * @param {string} user
+     * @param {string} password
+     */
+    async switchUser(user, password) {
+      await this.goTo('Overview');
+      // A refresh can start between the logout and the reload that follows it.
+      const everything = /api/;
+      expectedRefusals.add(everything);
+      await Promise.all([page.waitForEvent('load'), this.press('Log out', page.getByRole('banner'))]);
+      expectedRefusals.delete(everything);
+      await this.logIn(user, password);
+      await isOn('Overview');
     },
   };
 }

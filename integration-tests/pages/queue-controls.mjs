@@ -23,7 +23,7 @@ export async function aPauseGetsAnEndAndAWaitingMessageIsRetried({ ui, broker, s
   assert.equal((await channel.checkQueue('throttled')).messageCount, 1);
 
   await ui.press('Pause');
-  await ui.fill({ Ends: HALF_HOUR_MS }, ui.dialog);
+  await ui.fill({ 'Ends after': '30m' }, ui.dialog);
   await ui.press('Pause', ui.dialog);
   await ui.sees(/^Resumes at /);
   const { paused_until_ms: end } = await broker.api('GET', 'queues/%2F/throttled');

@@ -110,3 +110,16 @@ export async function stage({ nodes, api }) {
   await channel.waitForConfirms();
   return { channel, counts, closed };
 }
+
+/**
+ * Leaves the current page, and deletes objects that its last refresh may still ask for.
+ * @param {Pick<import('./main.mjs').Context, 'ui' | 'broker'>} context
+ * @param {string[]} paths
+ */
+export async function removeAll({ ui, broker }, ...paths) {
+  await ui.goTo('Overview');
+  for (const path of paths) {
+    ui.expectedRefusals.add(new RegExp(RegExp.escape(path.slice(path.indexOf('/')))));
+    await broker.api('DELETE', path);
+  }
+}

@@ -84,12 +84,7 @@ export async function everyPageOpensAtItsBookmarkAndFitsTheScreen({ ui, broker, 
     [undefined, 'queues/%', 'Page not found', 'Go to the overview'],
   ];
   for (const [name, address, title, ...texts] of pages) {
-    // The event is dispatched to the UI's listener first, so the page has been replaced when this returns.
-    await ui.page.evaluate((hash) => new Promise((opened) => {
-      addEventListener('hashchange', () => opened(undefined), { once: true });
-      location.hash = hash;
-    }), `#/${address}`);
-    await ui.isOn(title);
+    await ui.open(address, title);
     for (const text of texts) {
       await ui.sees(text);
     }

@@ -1,14 +1,13 @@
 // A real OpenID provider, npm's oidc-provider, over HTTPS on a free loopback port.
 
-import { execFileSync } from 'node:child_process';
 import { generateKeyPairSync, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
 import { createServer, request } from 'node:https';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import { json, text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
+import { createCertificates } from '../../../pages/certificates.mjs';
 
 // The package is installed below .tools, where a plain import does not look.
 const tools = createRequire(new URL('../../../.tools/oauth2/', import.meta.url));
@@ -24,22 +23,6 @@ const RESOURCE = 'urn:sluicemq';
 /** @typedef {Awaited<ReturnType<typeof startProvider>>} TestProvider */
 /** @typedef {import('node:http').IncomingMessage} Incoming */
 /** @typedef {import('node:http').ServerResponse} Outgoing */
-
-/**
- * Writes a CA certificate and a server certificate for 127.0.0.1 to a directory.
- * @param {string} directory
- */
-function createCertificates(directory) {
-  /** @type {(name: string, ...more: string[]) => unknown} */
-  const create = (name, ...more) => execFileSync('openssl', [
-    'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-days', '2',
-    '-subj', `/CN=${name}`, '-keyout', `${name}.key`, '-out', `${name}.pem`, ...more,
-  ], { cwd: directory, stdio: 'pipe' });
-  create('ca');
-  create('provider', '-CA', 'ca.pem', '-CAkey', 'ca.key', '-addext', 'subjectAltName=IP:127.0.0.1', '-addext', 'basicConstraints=CA:FALSE');
-  const [ca, cert, key] = ['ca.pem', 'provider.pem', 'provider.key'].map((name) => readFileSync(join(directory, name)));
-  return { ca, cert, key };
-}
 
 function newSigningKey() {
   const { privateKey } = generateKeyPairSync('rsa', { modulusLength: 2048 });
