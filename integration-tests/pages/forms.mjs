@@ -196,8 +196,8 @@ export async function anOverrideEndsByItself({ ui, broker }) {
 
   await ui.press('Override a setting');
   await addKey(ui, 'max-length', '70', ui.dialog);
-  await ui.submit('Override', { 'Ends after': '6s' });
-  await ui.sees(/^in \d s$/, ui.find('region', 'Overrides'));
+  await ui.submit('Override', { 'Ends after': '10s' });
+  await ui.sees(/^in \d+ s$/, ui.find('region', 'Overrides'));
   assert.equal(await limit(), 70);
   await ui.find('region', 'Overrides').waitFor({ state: 'detached' });
   assert.equal(await limit(), null);

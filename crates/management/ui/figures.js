@@ -51,7 +51,7 @@ export const titleOf = (field) => field[0].toUpperCase() + field.slice(1).replac
  * @param {string} name
  */
 export const visible = (name) => name
-  .replace(/[^\S ]|[\p{Cc}\u200b\u2060\u2423]/gu, (blank) => (blank === '\n' ? '\\n' : `\\u{${blank.charCodeAt(0).toString(16)}}`))
+  .replace(/[^\S ]|[\p{Cc}\u200b\u2060]/gu, (blank) => (blank === '\n' ? '\\n' : `\\u{${blank.charCodeAt(0).toString(16)}}`))
   .replace(/^ +| {2,}| $/g, (spaces) => '\u2423'.repeat(spaces.length));
 
 /**

@@ -160,7 +160,8 @@ export function amountHint(input, unit) {
 export function typedAmount(label, typed, unit) {
   const amount = parseAmount(typed, unit);
   if (amount === undefined) {
-    throw invalid(`${label}: expected ${EXAMPLES[unit] ?? 'a whole number'} that fits into 64 bits, but found "${typed}".`);
+    throw invalid(/^-?\d+$/.test(typed) ? `${label}: ${typed} does not fit into 64 bits.`
+      : `${label}: expected ${EXAMPLES[unit] ?? 'a whole number'}, but found "${typed}".`);
   }
   return amount;
 }

@@ -46,8 +46,11 @@ const fits = (field, value) => (field[2]?.type === 'number' ? Number.isInteger(v
  */
 function fieldsOf({ fields }, stored) {
   const others = new Map(Object.entries(stored).map(([key, value]) => [key, shownValue(key, value)]));
+  // A key that is stored under its older name, without src-, is also among the others.
+  const isShown = (/** @type {Field} */ field) =>
+    (others.has(field[0]) ? fits(field, others.get(field[0])) : !others.has(field[0].replace(/^src-/, '')));
   /** @type {Field[]} */
-  const filled = [...fields, ACK_FIELD].filter((field) => !others.has(field[0]) || fits(field, others.get(field[0]))).map(([key, label, options]) => {
+  const filled = [...fields, ACK_FIELD].filter(isShown).map(([key, label, options]) => {
     const value = others.get(key);
     others.delete(key);
     // A new URI is hidden while it is typed, because it contains a password.
