@@ -79,6 +79,8 @@ impl MessageSelection {
             deduplication_key: self.deduplication_key.clone(),
             died_in: self.died_in.clone(),
             application_reason: self.application_reason.clone(),
+            exact_application_reason: None,
+            state: None,
             headers: headers.collect::<Result<_>>()?,
             older_than_ms: self.older_than.map(|seconds| seconds.saturating_mul(1000)),
             newer_than_ms: self.newer_than.map(|seconds| seconds.saturating_mul(1000)),

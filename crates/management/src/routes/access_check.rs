@@ -63,6 +63,9 @@ fn check_tag(caller: &Caller, tag: Tag, parameters: Option<&RawPathParams>) -> R
     match tag {
         Tag::Anyone | Tag::Management => Ok(()),
         Tag::Monitoring => caller.check_monitor(),
+        Tag::MonitoringOrPolicymaker => caller
+            .check_policymaker()
+            .or_else(|_| caller.check_monitor()),
         Tag::Policymaker => caller.check_policymaker(),
         Tag::PolicymakerUnless(name, needs_administrator) => {
             if parameter(parameters, name).is_some_and(needs_administrator) {

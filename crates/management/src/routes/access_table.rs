@@ -3,7 +3,10 @@
 
 use broker_core::Metadata;
 
-use self::Tag::{Administrator, Anyone, Management, Monitoring, Policymaker, PolicymakerUnless};
+use self::Tag::{
+    Administrator, Anyone, Management, Monitoring, MonitoringOrPolicymaker, Policymaker,
+    PolicymakerUnless,
+};
 use self::VhostAccess::{NoVhost, Own, Visible};
 use super::parameters::{OPERATOR_POLICY, VHOST_LIMITS, is_internal};
 
@@ -15,6 +18,7 @@ pub(super) enum Tag {
     /// Any of the four tags.
     Management,
     Monitoring,
+    MonitoringOrPolicymaker,
     Policymaker,
     /// `policymaker`, but `administrator` if the function accepts the named path parameter.
     PolicymakerUnless(&'static str, fn(&str) -> bool),
@@ -28,6 +32,7 @@ impl Tag {
             Anyone => "none",
             Management => "management",
             Monitoring => "monitoring",
+            MonitoringOrPolicymaker => "monitoring_or_policymaker",
             Policymaker | PolicymakerUnless(..) => "policymaker",
             Administrator => "administrator",
         }
@@ -130,7 +135,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/extensions", "GET", Management, NoVhost),
     ("/feature-flags", "GET", Management, NoVhost),
     ("/feature-flags/{flag}/enable", "PUT", Administrator, NoVhost),
-    ("/federation-links", "GET", Monitoring, NoVhost),
+    ("/federation-links", "GET", MonitoringOrPolicymaker, NoVhost),
     ("/federation-links/state/down", "GET", Monitoring, NoVhost),
     ("/federation-links/vhost/{vhost}/{id}/{node}/restart", "DELETE", Policymaker, Own),
     ("/federation-links/{vhost}", "GET", Monitoring, Visible),
@@ -240,7 +245,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/reset/{node}", "DELETE", Administrator, NoVhost),
     ("/search/{vhost}", "GET", Management, Own),
     ("/setting-hints", "GET", Management, NoVhost),
-    ("/shovels", "GET", Monitoring, NoVhost),
+    ("/shovels", "GET", MonitoringOrPolicymaker, NoVhost),
     ("/shovels/vhost/{vhost}/{name}", "GET", Monitoring, Own),
     ("/shovels/vhost/{vhost}/{name}", "DELETE", Policymaker, Own),
     ("/shovels/vhost/{vhost}/{name}/pause", "PUT", Policymaker, Own),

@@ -254,7 +254,7 @@ fn has_tag(tags: &str, required: &str) -> bool {
     match required {
         "none" => true,
         "management" => !tags.is_empty(),
-        _ => tags == "administrator" || tags.contains(required),
+        _ => tags == "administrator" || required.split("_or_").any(|tag| tags.contains(tag)),
     }
 }
 

@@ -414,6 +414,7 @@ impl MoveJob {
             let filter = &self.request.filter;
             if !matches(
                 filter,
+                &message.state,
                 &properties,
                 view.routing_key,
                 death.as_ref(),
