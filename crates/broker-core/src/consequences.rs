@@ -2,27 +2,35 @@
 //!
 //! A plan lists settings, but an operator wants to know that 5,500 messages will be dropped. [`between`]
 //! compares each queue before and after a change, and follows its messages to where they end
-//! (`dead_letters`). A consequence that would destroy stored messages is a [`Loss`], which needs consent.
+//! (`dead_letters`). A consequence that would destroy stored messages is a [`Loss`], which needs
+//! [`Consent`]. A [`Proposal`] is any change that can have losses, such as a move of messages.
 //!
 //! A [`Warning`] names what will not work as it is written. [`warnings`] finds those of one
 //! configuration, and [`new_warnings`] those that a change causes.
 
 mod access;
+mod consent;
 mod dead_letters;
 mod loss;
 mod policies;
 mod probes;
+mod proposal;
 mod warning;
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
+pub use self::consent::{Consent, Losses};
 pub use self::dead_letters::{DropCause, Dropped};
 use self::dead_letters::{Flow, Messages};
 pub use self::loss::{Cause, LOSS_CAUSES, Limit, Loss};
 use self::probes::{Probe, Probes};
+pub use self::proposal::{Proposal, QueueContents, Transition};
 pub use self::warning::{Warning, new_warnings, warnings};
 use crate::metadata::{ExchangeRecord, Metadata, QueueId, QueueRecord};
 use crate::names::VhostName;
+use crate::policy::PolicyScope;
 use crate::queue::QueueCounts;
 use crate::refusal::ResourceKind;
 use crate::setting_table::{Setting, rows};
@@ -81,8 +89,30 @@ pub enum Effect {
     MessageTtl(u64),
     /// It no longer has a dead-letter exchange.
     LosesDeadLetterExchange,
+    /// It no longer has a dead-letter exchange, although this policy still sets one and matches it.
+    DisplacedDeadLetterExchange(Box<str>),
     /// It no longer has a capacity.
     LosesCapacity,
+    /// Messages that are moved into it push out its oldest ones.
+    PushedOut(PushedOut),
+    /// Its replica group has no majority without a node that is removed.
+    LosesMajority {
+        /// Whether a running node has a replica from which it can continue.
+        has_replica: bool,
+    },
+}
+
+/// The messages that a move pushes out of a queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushedOut {
+    /// The limit that removes the most.
+    pub limit: Limit,
+    /// Their number, if the queue's messages are known. For a limit in bytes it is an estimate.
+    pub removed: Option<u64>,
+    /// Whether the queue has a dead-letter exchange.
+    pub is_dead_lettered: bool,
+    /// Whether it has consumers, which may take some in time.
+    pub has_consumers: bool,
 }
 
 impl Consequence {
@@ -97,12 +127,16 @@ impl Consequence {
                 dropped: Some(_),
                 ..
             }
+            | Effect::PushedOut(PushedOut { limit, .. })
             | Effect::Retention(limit) => Cause::Limit(limit.clone()),
             Effect::Expires {
                 limit,
                 is_in_use: false,
             } if has_messages => Cause::Limit(limit.clone()),
-            Effect::WaitingDropped(_) => Cause::DROP_WAITING,
+            Effect::WaitingDropped(_) | Effect::DisplacedDeadLetterExchange(_) => {
+                Cause::DROP_WAITING
+            }
+            Effect::LosesMajority { .. } => Cause::LOST_MAJORITY,
             _ => return None,
         };
         Some(Loss {
@@ -111,6 +145,20 @@ impl Consequence {
             name: self.name.clone(),
             cause,
         })
+    }
+
+    /// Returns the most stored messages that its loss destroys, or `None` if they cannot be counted.
+    pub fn lost_messages(&self) -> Option<u64> {
+        match &self.effect {
+            Effect::OverLimit {
+                dropped: Some(dropped),
+                ..
+            }
+            | Effect::WaitingDropped(dropped) => self.messages.and(Some(dropped.messages)),
+            Effect::PushedOut(pushed) => pushed.removed,
+            Effect::DisplacedDeadLetterExchange(_) => Some(0),
+            _ => self.messages,
+        }
     }
 }
 
@@ -168,7 +216,16 @@ impl Comparison<'_> {
             }
             Some(new) => {
                 let mut effects = self.message_effects(old, new, contents, &probes);
-                effects.extend(setting_effects(&old.settings, &new.settings, counts));
+                // Messages that are dropped on the lost route are the same loss, and say more.
+                let is_told = |effect: &Effect| matches!(effect, Effect::WaitingDropped(_));
+                let displaced = self.displaced_policy(old);
+                let displaced = displaced.filter(|_| !effects.iter().any(is_told));
+                effects.extend(setting_effects(
+                    &old.settings,
+                    &new.settings,
+                    counts,
+                    displaced,
+                ));
                 effects
             }
         };
@@ -180,6 +237,20 @@ impl Comparison<'_> {
                 messages: counts.map(|own| own.messages()),
                 effect,
             }));
+    }
+
+    /// Returns the policy that gave a queue its dead-letter exchange, if it is still meant to. Whoever
+    /// deletes that policy, removes the key or narrows the pattern has decided about the exchange.
+    fn displaced_policy(&self, queue: &QueueRecord) -> Option<Box<str>> {
+        let key = rows::DEAD_LETTER_EXCHANGE.key;
+        let before = self.before.metadata.vhost(&queue.vhost).ok()?;
+        let (_, giver) = before.queue_policies(queue).get(key)?;
+        let after = self.after.metadata.vhost(&queue.vhost).ok()?;
+        let policy = after.policies(PolicyScope::User).find(&giver.name)?;
+        let is_meant = policy.value(key).is_some()
+            && policy.apply_to.covers_queue(queue.kind)
+            && policy.pattern.matches(queue.name.as_str());
+        is_meant.then(|| Box::from(&*policy.name))
     }
 
     /// Returns whether a queue, and all queues that its dead letters may reach, are as they were.
@@ -330,6 +401,7 @@ fn setting_effects(
     old: &QueueSettings,
     new: &QueueSettings,
     counts: Option<QueueCounts>,
+    displaced_policy: Option<Box<str>>,
 ) -> Vec<Effect> {
     let mut effects = Vec::new();
     if let Some(limit) = lowered(rows::EXPIRES, old.expires_ms, new.expires_ms) {
@@ -339,7 +411,10 @@ fn setting_effects(
     let ttl = lowered(rows::MESSAGE_TTL, old.message_ttl_ms, new.message_ttl_ms);
     effects.extend(ttl.map(|limit| Effect::MessageTtl(limit.value)));
     if old.dead_letter_exchange.is_some() && new.dead_letter_exchange.is_none() {
-        effects.push(Effect::LosesDeadLetterExchange);
+        effects.push(displaced_policy.map_or(
+            Effect::LosesDeadLetterExchange,
+            Effect::DisplacedDeadLetterExchange,
+        ));
     }
     let has_capacity = |own: &QueueSettings| own.capacity_bytes.or(own.capacity_messages).is_some();
     if has_capacity(old) && !has_capacity(new) {

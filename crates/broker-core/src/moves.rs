@@ -1,6 +1,7 @@
 //! Where a dead letter is redriven to, and the address of a message that an operator moves into a
 //! queue, which later routes its dead letter.
 
+mod forecast;
 mod walk;
 
 use amqp::{Properties, Table};
@@ -8,6 +9,7 @@ use amqp::{Properties, Table};
 use crate::metadata::Vhost;
 use crate::router::{DELAY_HEADER, RouteRequest, RouteResult, carbon_copy_keys, delay_ms_of};
 
+pub use forecast::{Arrival, Batch, Tally};
 pub use walk::{Visit, Walk, redrive_priority};
 
 /// What a dead letter is the copy of. A redrive sends it nowhere else, because the other queues that

@@ -180,6 +180,18 @@ impl PolicyForm {
         }
     }
 
+    /// Takes the fields that RabbitMQ's tools cannot send from the policy that this one replaces. A form
+    /// with `additive` comes from a tool that knows them all.
+    pub fn keep_stored_fields(&mut self, stored: Option<&Policy>) {
+        if self.additive.is_none()
+            && let Some(stored) = stored.filter(|stored| stored.is_additive)
+        {
+            self.additive = Some(true.into());
+            let stored_end = stored.until_ms.map(PolicyValue::unsigned);
+            self.until_ms = self.until_ms.take().or(stored_end);
+        }
+    }
+
     /// Returns whether it has a field of an additive policy.
     pub fn has_additive_fields(&self) -> bool {
         self.until_ms.is_some()

@@ -9,6 +9,7 @@
 
 mod audit;
 pub(crate) mod backup;
+mod change;
 mod client;
 mod cluster;
 mod consumer;
@@ -82,6 +83,7 @@ pub use crate::replication::membership::replicas::ReplicaStatus;
 pub use crate::replication::peer_query::QueryHandler;
 pub use crate::resources::disk_space::Forecast;
 pub use crate::resources::in_flight::{Charge, InFlightAccount, InFlightBudget};
+pub use crate::session::change::{Decision, Preview};
 pub use crate::stats::audit::{AuditDrops, AuditSink};
 pub use crate::stats::audit_scope::AuditScope;
 pub use crate::stats::channel::ExchangePublishView;

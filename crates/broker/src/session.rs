@@ -7,6 +7,7 @@
 
 mod absence;
 mod access;
+pub(crate) mod change;
 pub(crate) mod channel;
 mod control_exchange;
 mod dead_letter_files;

@@ -40,16 +40,26 @@ pub enum Cause {
     Deletion,
     /// It gets this limit.
     Limit(Limit),
-    /// The route of the messages that wait in it changes.
+    /// Its dead letters, or the messages that wait in it, lose their route.
     Route {
         /// Always true. It tells this variant from the others.
         drop_waiting: bool,
+    },
+    /// The replicas that it needs are on nodes that are removed. No file can cause this.
+    #[serde(skip_deserializing)]
+    Majority {
+        /// Always true, as above.
+        lost_majority: bool,
     },
 }
 
 impl Cause {
     /// The only value of [`Cause::Route`].
     pub const DROP_WAITING: Self = Self::Route { drop_waiting: true };
+    /// The only value of [`Cause::Majority`].
+    pub const LOST_MAJORITY: Self = Self::Majority {
+        lost_majority: true,
+    };
 }
 
 /// The settings whose limits can be the cause of a [`Loss`].
@@ -82,7 +92,7 @@ impl Loss {
                 let mut limits = LOSS_CAUSES.into_iter().zip(values);
                 limits.any(|(row, value)| *row.key == *limit.key && value == Some(limit.value))
             }),
-            (Cause::Route { .. }, _) => false,
+            (Cause::Route { .. } | Cause::Majority { .. }, _) => false,
         }
     }
 }
@@ -99,6 +109,7 @@ impl fmt::Display for Loss {
             Cause::Deletion => f.write_str("(delete)"),
             Cause::Limit(limit) => write!(f, "({} {})", limit.key, limit.value),
             Cause::Route { .. } => f.write_str("(drop_waiting)"),
+            Cause::Majority { .. } => f.write_str("(lost_majority)"),
         }
     }
 }

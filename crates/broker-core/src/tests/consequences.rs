@@ -296,11 +296,12 @@ fn messages_that_wait_to_expire_are_lost_with_their_route() {
             ["wait 300 NoExchange"],
             "{exchange}"
         );
-        assert_eq!(losses(&from, &displaced, &[("wait", ready(300))]), NONE);
-        assert_eq!(
-            losses(&from, &displaced, &[("wait", consumed(expiring(300)))]),
-            NONE
-        );
+        for contents in [ready(300), consumed(expiring(300))] {
+            assert_eq!(
+                losses(&from, &displaced, &[("wait", contents)]),
+                [r#"wait DisplacedDeadLetterExchange("wait")"#]
+            );
+        }
 
         let mut unbound = from.clone();
         unbound["bindings"].as_array_mut().unwrap().remove(1);
@@ -325,6 +326,31 @@ fn messages_that_wait_to_expire_are_lost_with_their_route() {
             ["wait 300 NoExchange"]
         );
     }
+}
+
+#[test]
+fn a_dead_letter_exchange_is_a_loss_if_it_goes_while_its_policy_still_sets_it() {
+    let policy = |name: &str, pattern: &str, priority: i64, definition: Value| json!({"name": name, "pattern": pattern, "priority": priority, "definition": definition});
+    let exchange = json!({"dead-letter-exchange": "fanout"});
+    let giver = policy("failures", "^q$", 0, exchange.clone());
+    let with_policies = |policies: Value| json!({"queues": {"q": {}}, "policies": policies});
+    let from = with_policies(json!([giver]));
+    let of = |policies: Value| losses(&from, &with_policies(policies), &[]);
+    let limit = json!({"max-length": 9});
+    let lost = [r#"q DisplacedDeadLetterExchange("failures")"#];
+
+    let mut displacing = policy("limit", "q", 5, limit.clone());
+    assert_eq!(of(json!([giver, displacing])), lost);
+    let skipped = json!({"dead-letter-exchange": "fanout", "delivery-limit": 3});
+    assert_eq!(of(json!([policy("failures", "^q$", 0, skipped)])), lost);
+
+    displacing["additive"] = json!(true);
+    assert_eq!(of(json!([giver, displacing])), NONE);
+    let another = policy("other", "q", 5, json!({"dead-letter-exchange": "topic"}));
+    assert_eq!(of(json!([giver, another])), NONE);
+    assert_eq!(of(json!([])), NONE);
+    assert_eq!(of(json!([policy("failures", "^q$", 0, limit)])), NONE);
+    assert_eq!(of(json!([policy("failures", "^r$", 0, exchange)])), NONE);
 }
 
 #[test]

@@ -1,18 +1,18 @@
 //! Adds nodes to the cluster and removes them.
 
 use broker_core::Refusal;
-use broker_core::metadata::{GroupId, MetadataChange, RecoveryStep};
+use broker_core::consequences::{
+    Consent, Consequence, Contents, Effect, Proposal, QueueContents, Transition,
+};
+use broker_core::metadata::{GroupId, MetadataChange, QueueId, RecoveryStep};
+use broker_core::refusal::ResourceKind;
 use cluster::{NodeId, Survey};
 
-use crate::base::consent::LossConsent;
+use crate::base::offload;
 use crate::broker::Broker;
 use crate::queue::QueueDriver;
 use crate::replication::{NODES_MAX, Replication};
-
-const WITH_REPLICA: &str = "These continue from their newest remaining replica, so the confirmed \
-                            messages that it lacks are lost and acknowledged ones may return";
-const WITHOUT_REPLICA: &str =
-    "These have no current replica on a running node, and may lose all messages";
+use crate::session::change::Decision;
 
 /// Why a node was not added to the cluster or removed from it.
 #[derive(Debug, PartialEq, thiserror::Error)]
@@ -28,18 +28,6 @@ pub enum NodeMembershipError {
     /// The node is running. It must be stopped before it is removed.
     #[error("node {0} is running: stop it before removing it from the cluster")]
     Running(u64),
-    /// Queues have no majority without the node, and the operator has not accepted the loss.
-    #[error(
-        "without node {node}, queues have no majority. {losses} Start the node again, or accept \
-         the loss with --accept-loss (in the HTTP API, accept_loss=true). The numbers of all \
-         removed nodes can then never be used again"
-    )]
-    NeedsConsent {
-        /// The node's number.
-        node: u64,
-        /// The queues and what they may lose, as sentences.
-        losses: String,
-    },
     /// The node number or the address is invalid.
     #[error("invalid node: expected NUMBER@HOST:PORT, with a number from 1 to {max}", max = NODES_MAX)]
     Malformed,
@@ -75,17 +63,17 @@ impl Broker {
 
     /// Removes a node that is permanently gone. It leaves all replica groups, and the classic
     /// queues that it hosted are deleted. Groups that are left without a majority are recovered
-    /// afterwards. For a node that was removed earlier, this only begins that recovery.
+    /// afterwards. For a node that was removed earlier, this only begins that recovery. `consent` is
+    /// that of [`Broker::change`].
     ///
     /// # Errors
-    /// This node is standalone, the node is unknown or running, queues would lose their majority
-    /// without consent, or the cluster has no majority.
+    /// This node is standalone, the node is unknown or running, or the cluster has no majority.
     // rabbitmq: forget_cluster_node
     pub async fn forget_node(
         &self,
         node: u64,
-        consent: LossConsent,
-    ) -> Result<(), NodeMembershipError> {
+        consent: Option<&Consent>,
+    ) -> Result<Decision<()>, NodeMembershipError> {
         let Some(replication) = &self.node().replication else {
             return Err(NodeMembershipError::NoCluster);
         };
@@ -106,22 +94,57 @@ impl Broker {
             return Err(NodeMembershipError::Running(node));
         }
         let lost = groups_without_majority(replication, id).await;
-        if lost.is_empty() {
-            if !is_known {
-                return Err(NodeMembershipError::Unknown(node));
-            }
-            self.apply(&MetadataChange::ForgetNode { node: id }).await?;
-            return Ok(());
-        }
-        if consent == LossConsent::Withheld
-            && let Some(losses) = describe_losses(replication, &lost)
-        {
-            return Err(NodeMembershipError::NeedsConsent { node, losses });
-        }
-        let groups = Vec::from_iter(lost.iter().map(|(group, _)| *group));
-        let step = RecoveryStep::Begin { node: id, groups };
-        self.apply(&MetadataChange::RecoverGroups { step }).await?;
-        Ok(())
+        let change = if !lost.is_empty() {
+            let groups = Vec::from_iter(lost.iter().map(|(group, _)| *group));
+            let step = RecoveryStep::Begin { node: id, groups };
+            MetadataChange::RecoverGroups { step }
+        } else if is_known {
+            MetadataChange::ForgetNode { node: id }
+        } else {
+            return Err(NodeMembershipError::Unknown(node));
+        };
+        let (before, changed) = offload::blocking(|| {
+            let before = self.metadata().clone();
+            let changed = before.preview(&change);
+            (before, changed)
+        });
+        let (after, _) = changed?;
+        let removal = NodeRemoval {
+            node: id,
+            transition: Transition {
+                before: &before,
+                after: &after,
+            },
+            without_majority: queues_without_majority(replication, &lost),
+        };
+        let Decision { preview, committed } =
+            self.change(&removal, consent, self.apply(&change)).await;
+        let committed = committed.transpose()?.map(drop);
+        Ok(Decision { preview, committed })
+    }
+}
+
+/// The removal of a node, which deletes its classic queues and may leave others without a majority.
+struct NodeRemoval<'a> {
+    node: NodeId,
+    transition: Transition<'a>,
+    without_majority: Vec<Consequence>,
+}
+
+impl Proposal for NodeRemoval<'_> {
+    fn queues(&self) -> Vec<QueueId> {
+        self.transition.queues()
+    }
+
+    fn consequences(&self, contents: &QueueContents) -> Vec<Consequence> {
+        // The messages of a transient queue are gone already.
+        let queues = self.transition.before.queues();
+        let gone = queues.filter(|queue| queue.is_hosted_on(self.node) && !queue.durable);
+        let mut contents = contents.clone();
+        contents.extend(gone.map(|queue| (queue.id, Contents::default())));
+        let mut found = self.without_majority.clone();
+        found.extend(self.transition.consequences(&contents));
+        found
     }
 }
 
@@ -152,36 +175,32 @@ async fn groups_without_majority(
     surveys
 }
 
-/// Names the queues of these groups and what they may lose. Returns `None` if there is no queue.
-fn describe_losses(replication: &Replication, lost: &[(GroupId, Survey)]) -> Option<String> {
-    let (mut with_replica, mut without_replica) = (Vec::new(), Vec::new());
+/// Returns what happens to the queues of these groups, by name.
+fn queues_without_majority(
+    replication: &Replication,
+    lost: &[(GroupId, Survey)],
+) -> Vec<Consequence> {
+    let mut found = Vec::new();
     for queue in replication.local.context().queues.iter() {
-        let is_own =
+        let has_queue =
             |(group, _): &&(GroupId, Survey)| queue.driver == QueueDriver::Replicated(*group);
-        let Some((_, survey)) = lost.iter().find(is_own) else {
+        let Some((_, survey)) = lost.iter().find(has_queue) else {
             continue;
         };
-        let kind = if queue.is_delay_store() {
-            "delayed exchange "
-        } else {
-            ""
-        };
-        let name = format!("{kind}'{}' in vhost '{}'", queue.name, queue.vhost);
-        if survey.has_replica() {
-            with_replica.push(name);
-        } else {
-            without_replica.push(name);
-        }
+        found.push(Consequence {
+            vhost: queue.vhost.clone(),
+            kind: if queue.is_delay_store() {
+                ResourceKind::Exchange
+            } else {
+                ResourceKind::Queue
+            },
+            name: queue.name.as_str().into(),
+            messages: None,
+            effect: Effect::LosesMajority {
+                has_replica: survey.has_replica(),
+            },
+        });
     }
-    let mut sentences = Vec::new();
-    for (mut names, loss) in [
-        (with_replica, WITH_REPLICA),
-        (without_replica, WITHOUT_REPLICA),
-    ] {
-        if !names.is_empty() {
-            names.sort_unstable();
-            sentences.push(format!("{loss}: {}.", names.join(", ")));
-        }
-    }
-    (!sentences.is_empty()).then(|| sentences.join(" "))
+    found.sort_by(|one, other| (&one.vhost, &one.name).cmp(&(&other.vhost, &other.name)));
+    found
 }

@@ -20,6 +20,10 @@ use super::protocol::{Call, CallResponse, Wire, WireError};
 pub trait QueryHandler: Send + Sync {
     /// Returns the response to a query from another node.
     fn respond(&self, question: Bytes) -> BoxFuture<'static, Bytes>;
+
+    /// Returns what [`Broker::expiring_queues`](crate::Broker::expiring_queues) returns on the other
+    /// nodes. The handler asks them, because the format of queries is its own.
+    fn expiring_queues(&self, queues: Vec<QueueId>) -> BoxFuture<'static, Vec<(QueueId, bool)>>;
 }
 
 /// Sends queries, and passes those of other nodes to the handler.
@@ -56,6 +60,14 @@ impl PeerQueries {
     /// Sets the handler for the queries of other nodes. Only the first call has an effect.
     pub(crate) fn set_query_handler(&self, handler: Arc<dyn QueryHandler>) {
         let _ = self.handler.set(handler);
+    }
+
+    /// See [`QueryHandler::expiring_queues`]. Without a handler, no other node tells.
+    pub(crate) async fn expiring_queues(&self, queues: Vec<QueueId>) -> Vec<(QueueId, bool)> {
+        match self.handler.get() {
+            Some(handler) => handler.expiring_queues(queues).await,
+            None => Vec::new(),
+        }
     }
 
     /// Queries another node. Returns `None` if it does not answer in time.

@@ -3,16 +3,15 @@
 //! An override often raises a limit during an incident. If its end would destroy stored messages, nobody
 //! has consented to that, so it stays until the queue has shrunk or an operator ends it.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use broker_core::audit::Actor;
-use broker_core::consequences::{self, Contents, Loss};
+use broker_core::consequences::{Consent, Consequence, Transition};
 use broker_core::metadata::{Metadata, MetadataChange};
 use tokio::task::JoinHandle;
 
 use super::node::Node;
-use crate::base::clock;
+use crate::base::{clock, offload};
 use crate::stats::audit_scope::AuditScope;
 
 /// Each attempt to end a policy copies the metadata.
@@ -79,42 +78,31 @@ async fn apply_as_broker(node: &Node, change: &MetadataChange) -> bool {
 
 /// Returns whether the policy has ended.
 async fn end_unless_loss(node: &Node, change: MetadataChange) -> bool {
-    match first_loss(node, &change).await {
-        Some(None) => apply_as_broker(node, &change).await,
-        Some(Some(loss)) => {
-            if let MetadataChange::EndPolicy { name, .. } = &change {
-                tracing::debug!(policy = &**name, %loss, "a policy stays beyond its end time");
-            }
-            false
-        }
-        None => false,
+    let (before, changed) = offload::blocking(|| {
+        let before = node.engine.metadata.read().clone();
+        let changed = before.preview(&change);
+        (before, changed)
+    });
+    let Ok((after, _)) = changed else {
+        return false;
+    };
+    let transition = Transition {
+        before: &before,
+        after: &after,
+    };
+    let end = apply_as_broker(node, &change);
+    let decision = node
+        .change(&transition, Some(&Consent::Withheld), end)
+        .await;
+    if decision.committed.is_none()
+        && let MetadataChange::EndPolicy { name, .. } = &change
+        && let Some(loss) = decision
+            .preview
+            .consequences
+            .first()
+            .and_then(Consequence::loss)
+    {
+        tracing::debug!(policy = &**name, %loss, "a policy stays beyond its end time");
     }
-}
-
-/// Returns the first loss that a change would cause, or `None` if the analysis has failed. A queue whose
-/// leader does not answer is taken to hold messages.
-async fn first_loss(node: &Node, change: &MetadataChange) -> Option<Option<Loss>> {
-    let (engine, change) = (node.engine.clone(), change.clone());
-    let preview = tokio::task::spawn_blocking(move || {
-        let before = engine.metadata.read().clone();
-        let (after, _) = before.preview(&change).ok()?;
-        let mut queues = BTreeSet::new();
-        consequences::between(&before, &after, |queue| {
-            queues.insert(queue);
-            None
-        });
-        Some((before, after, Vec::from_iter(queues)))
-    });
-    let (before, after, queues) = preview.await.ok()??;
-    let counts = node.current_queue_counts(&queues).await;
-    let analysis = tokio::task::spawn_blocking(move || {
-        let found = consequences::between(&before, &after, |queue| {
-            Some(Contents {
-                counts: *counts.get(&queue)?,
-                expires: None,
-            })
-        });
-        found.iter().find_map(|own| own.loss())
-    });
-    analysis.await.ok()
+    decision.committed == Some(true)
 }

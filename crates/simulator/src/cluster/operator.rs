@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker::admin::{LossConsent, NodeMembershipError, ReplicaChangeError};
+use broker_core::consequences::{Consent, Effect, Losses};
 use cluster::MemberError;
 
 use crate::environment::scheduler::now;
@@ -65,12 +66,32 @@ impl Command {
                     removed => removed.map_err(|error| error.to_string()),
                 }
             }
-            Self::Forget { node, consent } => match broker.forget_node(node, consent).await {
+            Self::Forget { node, consent } => match forget(&broker, node, consent).await {
                 Err(NodeMembershipError::Unknown(_)) => Ok(()),
-                forgotten => forgotten.map_err(|error| error.to_string()),
+                Err(error) => Err(error.to_string()),
+                Ok(None) => Err("queues would lose their majority".to_owned()),
+                Ok(Some(())) => Ok(()),
             },
         }
     }
+}
+
+/// Forgets a node with its classic queues. `majority` says whether other queues may lose their majority.
+/// Returns `None` if that is why nothing has changed.
+async fn forget(
+    broker: &Broker,
+    node: u64,
+    majority: LossConsent,
+) -> Result<Option<()>, NodeMembershipError> {
+    let consent = match majority {
+        LossConsent::Given => Consent::Any,
+        LossConsent::Withheld => {
+            let mut found = broker.forget_node(node, None).await?.preview.consequences;
+            found.retain(|found| !matches!(found.effect, Effect::LosesMajority { .. }));
+            Consent::Shown(Losses::of(&found))
+        }
+    };
+    Ok(broker.forget_node(node, Some(&consent)).await?.committed)
 }
 
 /// Records that the removal of a member transfers the leadership, if that member leads.
