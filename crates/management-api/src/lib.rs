@@ -61,7 +61,7 @@ pub use cluster::{
     MemoryBreakdown, MemoryTotals, Node, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies,
 };
-pub use consequence::Consequence;
+pub use consequence::{ChangePreview, ConsentNeeded, Consequence};
 pub use dead_letter::{
     DEFAULT_DEAD_LETTER_QUEUE, DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath,
 };

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::consequence::ChangePreview;
+
 /// Request body for one batch of a move or a redrive.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -40,6 +42,9 @@ pub struct MoveBatch {
     /// its dead letter would then reach no queue and would reach one with the queue's address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<MovedAddress>,
+    /// The `tally` of the previous batch. Without it, each batch is judged as a move of its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tally: Option<String>,
 }
 
 /// The exchange and routing key with which a moved message arrives in a queue.
@@ -145,6 +150,12 @@ pub struct MoveReport {
     /// Why messages stay in the source queue: up to ten different reasons.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<String>,
+    /// What the batches so far have done to destinations with a length limit. The next batch takes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tally: Option<String>,
+    /// The messages that this batch and those in its `tally` push out of their destinations.
+    #[serde(flatten)]
+    pub preview: ChangePreview,
 }
 
 impl MoveReport {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::consequence::Consequence;
+use crate::consequence::{ChangePreview, Consequence};
 use crate::import::{ImportItem, ImportReport};
 
 /// What an import of definitions would do.
@@ -17,6 +17,9 @@ pub struct ImportPlan {
     pub errors: Vec<ImportItem>,
     /// The current and the new values of the objects that would change.
     pub differences: Vec<ChangedDefinition>,
+    /// What the import would do to messages.
+    #[serde(flatten)]
+    pub preview: ChangePreview,
 }
 
 /// An existing object that an import would change.
@@ -63,6 +66,9 @@ pub struct PolicyPlan {
     pub consequence_count: usize,
     /// Those consequences, with the losses first and then the warnings.
     pub consequences: Vec<Consequence>,
+    /// If the change has losses, the value of the option `consent` that accepts them, and no others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<String>,
 }
 
 /// A queue or an exchange that a policy change would affect.

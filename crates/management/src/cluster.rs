@@ -2,7 +2,6 @@
 //! covers one subject for the whole cluster.
 
 pub(crate) mod delayed_counts;
-pub(crate) mod expiring_queues;
 pub(crate) mod group_queues;
 pub(crate) mod group_views;
 pub(crate) mod links;

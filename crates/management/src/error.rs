@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker_core::Refusal;
 use broker_core::refusal::RefusalCode;
-use management_api::ErrorBody;
+use management_api::{ChangePreview, ConsentNeeded, ErrorBody};
 use serde_json::{Value, json};
 
 pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
@@ -36,6 +36,11 @@ pub(crate) enum ApiError {
     },
     /// 412: a precondition failed.
     Precondition(String),
+    /// 412: a change would lose messages to which the request does not consent.
+    NeedsConsent {
+        reason: String,
+        preview: Box<ChangePreview>,
+    },
     /// 503: too few members of the cluster can be reached, or a queue's node cannot.
     Unavailable(String),
     /// 500: the text is logged and not sent to the client.
@@ -164,6 +169,14 @@ impl IntoResponse for ApiError {
                 "precondition_failed",
                 json!(reason),
             ),
+            Self::NeedsConsent { reason, preview } => {
+                let body = ConsentNeeded {
+                    error: "precondition_failed".to_owned(),
+                    reason,
+                    preview: *preview,
+                };
+                (StatusCode::PRECONDITION_FAILED, Json(body)).into_response()
+            }
             Self::Unavailable(reason) => error_response(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "service_unavailable",

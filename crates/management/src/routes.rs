@@ -10,6 +10,7 @@ pub(crate) mod audit;
 mod auth_cache;
 mod backup;
 mod bindings;
+mod change;
 pub(crate) mod clients;
 mod cluster;
 pub(crate) mod consumers;

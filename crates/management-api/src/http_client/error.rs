@@ -3,6 +3,7 @@
 use serde_json::Value;
 use ureq::http;
 
+use crate::consequence::ConsentNeeded;
 use crate::error::ErrorBody;
 
 /// Why a request did not produce a usable response.
@@ -35,6 +36,9 @@ pub enum ClientError {
         /// The reason as text.
         reason: String,
     },
+    /// A change was not made, because it would lose messages.
+    #[error("{}", .0.reason)]
+    NeedsConsent(Box<ConsentNeeded>),
     /// The response cannot be read, or does not have the expected form.
     #[error("invalid response from {url}: {why}")]
     Unreadable {
@@ -46,6 +50,11 @@ pub enum ClientError {
 }
 
 pub(super) fn error_from_response(status: u16, body: &[u8]) -> ClientError {
+    if let Ok(needed) = serde_json::from_slice::<ConsentNeeded>(body)
+        && needed.preview.consent.is_some()
+    {
+        return ClientError::NeedsConsent(Box::new(needed));
+    }
     let parsed: Result<ErrorBody, _> = serde_json::from_slice(body);
     let (error, reason) = match parsed {
         Ok(ErrorBody { error, reason }) => (

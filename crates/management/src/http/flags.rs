@@ -5,6 +5,7 @@
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use broker::admin::LossConsent;
+use broker_core::consequences::Consent;
 use serde_json::Value;
 
 use crate::error::{ApiError, Result};
@@ -31,13 +32,21 @@ pub(crate) const SKIP_UNREACHABLE: Flag = Flag {
     description: "Leave out the nodes that are down, and their classic queues.",
 };
 
-/// The flags that a request has set to true.
+/// The query parameter with which a request consents to the losses of a preview.
+pub(crate) const CONSENT: &str = "consent";
+
+/// The options of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Flags(pub(crate) Vec<Flag>);
+pub(crate) struct Flags {
+    /// The flags that it has set to true.
+    pub(crate) on: Vec<Flag>,
+    /// The losses that it accepts, by [`CONSENT`] or [`ACCEPT_LOSS`], or by being RabbitMQ's.
+    pub(crate) consent: Consent,
+}
 
 impl Flags {
     pub(crate) fn has(&self, flag: Flag) -> bool {
-        self.0.contains(&flag)
+        self.on.contains(&flag)
     }
 
     pub(crate) fn loss_consent(&self) -> LossConsent {

@@ -1,7 +1,7 @@
 //! Describes the consequences of a change in sentences.
 
 use broker_core::consequences::{
-    Cause, Consequence, DropCause, Dropped, Effect, Limit, Loss, Warning,
+    Cause, Consequence, DropCause, Dropped, Effect, Limit, Loss, PushedOut, Warning,
 };
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::setting_table::{self, Unit, Values};
@@ -47,7 +47,10 @@ fn consequence(found: &Consequence, accepted: &[Loss]) -> management_api::Conseq
         is_loss: loss.is_some(),
         is_warning: false,
         is_accepted: loss.as_ref().is_some_and(|loss| accepted.contains(loss)),
-        accept_loss: loss.as_ref().map(consent_entry),
+        accept_loss: loss.as_ref().and_then(consent_entry),
+        lost_messages: found
+            .lost_messages()
+            .filter(|count| loss.is_some() && *count > 0),
     }
 }
 
@@ -118,8 +121,42 @@ fn effect_text(found: &Consequence) -> String {
         }
         Effect::MessageTtl(ms) => format!("expires new messages after {}", duration_ms(*ms)),
         Effect::LosesDeadLetterExchange => "loses its dead-letter exchange".to_owned(),
+        Effect::DisplacedDeadLetterExchange(policy) => format!(
+            "loses its dead-letter exchange, because policy '{policy}' is displaced or skipped; the \
+             messages that are rejected or expire from then on are dropped"
+        ),
         Effect::LosesCapacity => "loses its capacity".to_owned(),
+        Effect::PushedOut(pushed) => pushed_out_text(pushed),
+        Effect::LosesMajority { has_replica: true } => {
+            "has no majority and continues from its newest remaining replica, so the confirmed \
+             messages that this lacks are lost and acknowledged ones may return"
+                .to_owned()
+        }
+        Effect::LosesMajority { has_replica: false } => {
+            "has no current replica on a running node, and may lose all messages".to_owned()
+        }
     }
+}
+
+fn pushed_out_text(pushed: &PushedOut) -> String {
+    let verb = if pushed.is_dead_lettered {
+        "dead-letters"
+    } else {
+        "drops"
+    };
+    let about = match unit_of(&pushed.limit) {
+        _ if pushed.has_consumers => "up to ",
+        Some(Unit::Bytes) => "about ",
+        _ => "",
+    };
+    let messages = match pushed.removed {
+        Some(count) => format!("{about}{}", counted(with_separators(count), "message")),
+        None => "messages, which cannot be counted now,".to_owned(),
+    };
+    format!(
+        "{verb} {messages} to make room for the moved ones ({})",
+        limit_text(&pushed.limit)
+    )
 }
 
 fn dropped_text(dropped: &Dropped, is_counted: bool) -> String {
@@ -172,8 +209,9 @@ fn limit_text(limit: &Limit) -> String {
     format!("{} {value}", limit.key)
 }
 
-fn consent_entry(loss: &Loss) -> Value {
+fn consent_entry(loss: &Loss) -> Option<Value> {
     let (key, value) = match &loss.cause {
+        Cause::Majority { .. } => return None,
         Cause::Deletion => ("delete", json!(true)),
         Cause::Route { .. } => ("drop_waiting", json!(true)),
         Cause::Limit(limit) if is_age(limit) => {
@@ -184,7 +222,7 @@ fn consent_entry(loss: &Loss) -> Value {
         }
         Cause::Limit(limit) => (&*limit.key, json!(limit.value)),
     };
-    json!({"vhost": loss.vhost, loss.kind.to_string(): loss.name, key: value})
+    Some(json!({"vhost": loss.vhost, loss.kind.to_string(): loss.name, key: value}))
 }
 
 /// Writes a duration in the largest unit that is exact. Ages have another letter for days.

@@ -101,6 +101,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/cluster/groups/{group}/members", "PUT", Administrator, NoVhost),
 ("/cluster/nodes", "GET", Monitoring, NoVhost),
     ("/cluster/nodes/{node}", "PUT DELETE", Administrator, NoVhost),
+    ("/cluster/nodes/{node}/plan", "POST", Administrator, NoVhost),
     ("/cluster/resize", "GET", Monitoring, NoVhost),
     ("/cluster/resize", "PUT", Administrator, NoVhost),
     ("/config/effective", "GET", Administrator, NoVhost),

@@ -2,21 +2,25 @@
 //!
 //! RabbitMQ has no HTTP routes for these. Its command line tools use Erlang distribution instead.
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::admin::NodeMembershipError;
+use broker::admin::{Decision, NodeMembershipError};
+use broker_core::consequences::{Consent, Consequence, Effect};
 use broker_core::metadata::NodeId;
 use futures::future::join_all;
+use management_api::ChangePreview;
 use serde_json::{Value, json};
 
 use super::RouteTable;
+use super::change::{LISTED_DEFAULT, preview_of, refusal_of};
 use crate::cluster::{group_views, node_version};
 use crate::error::{ApiError, Result};
 use crate::http::flags::Flags;
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
-use crate::http::methods::{get, put};
+use crate::http::methods::{get, post, put};
 use crate::http::path_params::Path;
 use crate::state::Api;
 
@@ -24,6 +28,12 @@ pub(super) fn paths() -> RouteTable {
     RouteTable::new()
         .route("/cluster/nodes", get(list))
         .route("/cluster/nodes/{node}", put(join).delete(forget))
+        .route(
+            "/cluster/nodes/{node}/plan",
+            post(plan_forget)
+                .without_general_record()
+                .returns::<ChangePreview>(),
+        )
 }
 
 async fn list(query: ListQuery, State(api): State<Api>) -> Response {
@@ -78,12 +88,50 @@ async fn forget(
     flags: Flags,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    let number = number_of(&api, &node).ok_or(ApiError::ObjectNotFound)?;
-    match api.broker().forget_node(number, flags.loss_consent()).await {
-        Ok(()) => Ok(StatusCode::NO_CONTENT),
-        Err(NodeMembershipError::Unknown(_)) => Err(ApiError::ObjectNotFound),
-        Err(why) => Err(membership_error(&why)),
+    let decision = decide_forget(&api, &node, Some(&flags.consent)).await?;
+    if decision.committed.is_none() {
+        let preview = forget_preview(&node, &decision.preview.consequences);
+        return Err(refusal_of(preview, &flags.consent));
     }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Previews forgetting a node. It is no option of that route, which a node of 0.5.0 would ignore.
+async fn plan_forget(
+    Path(node): Path<String>,
+    State(api): State<Api>,
+) -> Result<Json<ChangePreview>> {
+    let decision = decide_forget(&api, &node, None).await?;
+    Ok(Json(forget_preview(&node, &decision.preview.consequences)))
+}
+
+async fn decide_forget(api: &Api, node: &str, consent: Option<&Consent>) -> Result<Decision<()>> {
+    let number = number_of(api, node).ok_or(ApiError::ObjectNotFound)?;
+    let decision = api.broker().forget_node(number, consent).await;
+    decision.map_err(|why| match why {
+        NodeMembershipError::Unknown(_) => ApiError::ObjectNotFound,
+        other => membership_error(&other),
+    })
+}
+
+fn forget_preview(node: &str, found: &[Consequence]) -> ChangePreview {
+    let mut preview = preview_of(found, &[], LISTED_DEFAULT);
+    let is_recovered = |found: &Consequence| matches!(found.effect, Effect::LosesMajority { .. });
+    if found.iter().any(is_recovered) {
+        let warning = management_api::Consequence {
+            kind: "node".to_owned(),
+            name: node.to_owned(),
+            text: "the numbers of all removed nodes can then never be used again; to avoid that, start \
+                   the node instead"
+                .to_owned(),
+            is_warning: true,
+            ..Default::default()
+        };
+        let losses = preview.consequences.partition_point(|found| found.is_loss);
+        preview.consequences.insert(losses, warning);
+        preview.consequence_count += 1;
+    }
+    preview
 }
 
 fn membership_error(why: &NodeMembershipError) -> ApiError {

@@ -10,6 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use broker_core::consequences::Consent;
 use broker_core::definitions::{
     Definitions, ExporterInfo, ImportError, ImportNote, ImportPlan, ImportReport, ImportedObject,
     ParameterDefinition, unknown_fields,
@@ -22,9 +23,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::RouteTable;
+use super::change::Draft;
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
+use crate::http::flags::Flags;
 use crate::http::json_body::decode_base64;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
@@ -235,20 +238,41 @@ async fn export_vhost(
 async fn import(
     caller: Caller,
     query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Response> {
     let body = body.read(LARGE_BYTES_MAX).await?;
-    let (broker, user) = (api.broker().clone(), caller.stored_user().cloned());
-    let plan = run_blocking(move || {
-        let metadata = broker.metadata().clone();
-        let (definitions, unknown) = parse(&body, &metadata)?;
-        let mut plan = cluster_plan(&definitions, &metadata, user.as_ref())?;
+    let user = caller.stored_user().cloned();
+    let read = move |metadata: &Metadata| {
+        let (definitions, unknown) = parse(&body, metadata)?;
+        let mut plan = cluster_plan(&definitions, metadata, user.as_ref())?;
         plan.report.warnings.extend(unknown);
-        simulation::check(&plan, metadata).map(|()| plan)
+        Ok(plan)
+    };
+    run_import(&api, &caller, &query, &flags.consent, read).await
+}
+
+/// Checks the import whose changes `read` returns, and runs it.
+async fn run_import(
+    api: &Api,
+    caller: &Caller,
+    query: &ListQuery,
+    consent: &Consent,
+    read: impl FnOnce(&Metadata) -> Result<ImportPlan> + Send + 'static,
+) -> Result<Response> {
+    let (draft, plan) = Draft::new(api, move |before| {
+        let plan = read(before)?;
+        Ok((simulation::check(&plan, before.clone())?, plan))
     })
     .await?;
-    apply(&api, plan, caller.broker_user(), query.is_on("report")).await
+    let commit = apply(api, plan, caller.broker_user(), query.is_on("report"));
+    // No preview could stop the import, and the response would not show it.
+    if *consent == Consent::Any {
+        drop(draft);
+        return commit.await;
+    }
+    Ok(draft.commit(api, consent, commit).await?.0)
 }
 
 /// Returns the changes with which `author` imports definitions of the whole cluster.
@@ -294,22 +318,20 @@ async fn import_vhost(
     caller: Caller,
     Path(vhost): Path<String>,
     query: ListQuery,
+    flags: Flags,
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
     let body = body.read(LARGE_BYTES_MAX).await?;
-    let broker = api.broker().clone();
-    let plan = run_blocking(move || {
-        let metadata = broker.metadata().clone();
-        let (definitions, unknown) = parse(&body, &metadata)?;
-        let mut plan = definitions.plan_in(&metadata, &vhost)?;
+    let read = move |metadata: &Metadata| {
+        let (definitions, unknown) = parse(&body, metadata)?;
+        let mut plan = definitions.plan_in(metadata, &vhost)?;
         plan.report.warnings.extend(unknown);
-        simulation::check(&plan, metadata).map(|()| plan)
-    })
-    .await?;
-    apply(&api, plan, caller.broker_user(), query.is_on("report")).await
+        Ok(plan)
+    };
+    run_import(&api, &caller, &query, &flags.consent, read).await
 }
 
 /// Parses definitions from a JSON body, or from the first part of a multipart form. Also returns

@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker::admin::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};
 use broker::{Broker, Channel, Outbox, Outgoing, PlannedMove, Publish, Session, SessionOptions};
 use broker_core::metadata::QueueId;
-use broker_core::{Refusal, VhostName};
+use broker_core::{QueueName, Refusal, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -256,15 +256,7 @@ impl InternalClient {
         }
         let target = refused.and_then(|part| planned.target_of(part));
         self.channel.record_confirmed_parts(planned, &confirmed);
-        let (exchange, key) = (&to.0, String::from_utf8_lossy(&to.1));
-        Err(match target {
-            Some(queue) => format!(
-                "queue '{queue}' did not accept the message, because it is at a limit or has no \
-                 reachable leader; `sluicectl queue why` shows its state"
-            ),
-            None if exchange.is_empty() => format!("queue '{key}' does not exist"),
-            None => format!("exchange '{exchange}' routes the key '{key}' to no queue"),
-        })
+        Err(why_not_moved(to, target.as_ref()))
     }
 
     /// Runs one publish. Returns its sequence number, and whether it was returned immediately.
@@ -317,6 +309,19 @@ impl ConfirmTracker {
             }
             arrived.await;
         }
+    }
+}
+
+/// Returns why a message stays in its queue: the queue `refusing` does not take it, or it reaches none.
+pub(crate) fn why_not_moved(to: &Address, refusing: Option<&QueueName>) -> String {
+    let (exchange, key) = (&to.0, String::from_utf8_lossy(&to.1));
+    match refusing {
+        Some(queue) => format!(
+            "queue '{queue}' did not accept the message, because it is at a limit or has no \
+             reachable leader; `sluicectl queue why` shows its state"
+        ),
+        None if exchange.is_empty() => format!("queue '{key}' does not exist"),
+        None => format!("exchange '{exchange}' routes the key '{key}' to no queue"),
     }
 }
 

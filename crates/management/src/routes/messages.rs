@@ -9,6 +9,7 @@ mod discard;
 mod filter;
 pub(crate) mod forward;
 mod groups;
+mod move_forecast;
 mod move_messages;
 mod peek;
 mod properties;

@@ -4,13 +4,14 @@
 
 use axum::Json;
 use axum::extract::State;
-use management_api::{ErrorBody, Health};
+use management_api::{ConsentNeeded, ErrorBody, Health};
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use super::RouteTable;
 use super::access_table::{Tag, requirement};
-use super::option_table::{Options, options_of};
+use super::option_table::{ConsentRule, Options, options_of};
+use crate::http::flags::CONSENT;
 use crate::http::methods::get;
 use crate::http::operation_spec::{OperationSpec, QueryParameter, ResponseForm};
 use crate::state::Api;
@@ -139,6 +140,15 @@ fn operation(
         json!({"name": flag.name, "in": "query", "description": flag.description,
                "schema": {"type": "boolean"}})
     }));
+    let takes_consent = options.is_some_and(|options| options.consent != ConsentRule::NoPreview);
+    if takes_consent {
+        let description = "Make the change only if it loses no more than the preview with this \
+                           `consent` has shown.";
+        parameters.push(
+            json!({"name": CONSENT, "in": "query", "description": description,
+                   "schema": {"type": "string"}}),
+        );
+    }
     let success = match method {
         _ if spec.has_no_content => "204",
         "get" | "post" => "200",
@@ -182,6 +192,13 @@ fn operation(
         let schema = json!({"anyOf": [generator.subschema_for::<Health>(), error]});
         described["responses"]["503"] = json!({
             "description": "The check has failed, or the node is starting",
+            "content": {"application/json": {"schema": schema}},
+        });
+    }
+    if takes_consent {
+        let schema = generator.subschema_for::<ConsentNeeded>();
+        described["responses"]["412"] = json!({
+            "description": "Nothing was changed, because messages would be lost without consent",
             "content": {"application/json": {"schema": schema}},
         });
     }

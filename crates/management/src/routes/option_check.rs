@@ -5,11 +5,14 @@ use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use broker::admin::AuditScope;
+use broker_core::consequences::{Consent, Losses};
 use serde_json::Value;
 
-use super::option_table::{Options, options_of};
+use super::option_table::{ConsentRule, Options, options_of};
 use crate::error::{ApiError, Result};
-use crate::http::flags::{DRY_RUN, Flag, Flags, boolean_of_json, boolean_of_text};
+use crate::http::flags::{
+    ACCEPT_LOSS, CONSENT, DRY_RUN, Flag, Flags, boolean_of_json, boolean_of_text,
+};
 use crate::http::json::top_level_fields;
 use crate::http::list::ListQuery;
 use crate::http::raw_body::RequestBody;
@@ -41,10 +44,15 @@ async fn admit(api: &Api, path: &str, parts: &mut Parts) -> Result<()> {
         return Ok(());
     }
     let query = ListQuery::from_request_parts(parts, api).await?;
-    let body = RequestBody::from_request_parts(parts, api).await?;
-    let bytes = body.clone().read(options.body_bytes_max).await?;
-    let flags = read_flags(&options, query.pairs(), &bytes)?;
-    body.put_back(bytes);
+    let flags = if options.consent == ConsentRule::OnRequest {
+        read_flags(&options, query.pairs(), &[])?
+    } else {
+        let body = RequestBody::from_request_parts(parts, api).await?;
+        let bytes = body.clone().read(options.body_bytes_max).await?;
+        let flags = read_flags(&options, query.pairs(), &bytes)?;
+        body.put_back(bytes);
+        flags
+    };
     if flags.has(DRY_RUN) {
         AuditScope::mark_current_recorded();
     }
@@ -59,6 +67,9 @@ fn read_flags(options: &Options, query: &[(String, String)], body: &[u8]) -> Res
     for (name, text) in query {
         match flag_named(name) {
             Some(flag) => given.add(flag, boolean_of_text(text))?,
+            None if name == CONSENT && options.consent != ConsentRule::NoPreview => {
+                given.add_consent(text)?;
+            }
             None if options.is_strict => return Err(unknown(options, name, "query")),
             None => {}
         }
@@ -86,7 +97,7 @@ fn read_flags(options: &Options, query: &[(String, String)], body: &[u8]) -> Res
             None => seen.push(name),
         }
     }
-    Ok(Flags(given.on))
+    given.into_flags(options.consent)
 }
 
 /// The flags that have been read so far, by their value.
@@ -94,9 +105,39 @@ fn read_flags(options: &Options, query: &[(String, String)], body: &[u8]) -> Res
 struct GivenFlags {
     on: Vec<Flag>,
     off: Vec<Flag>,
+    shown: Option<Losses>,
 }
 
 impl GivenFlags {
+    fn add_consent(&mut self, text: &str) -> Result<()> {
+        let shown = Losses::parse(text).ok_or_else(|| {
+            refusal(
+                "the value of 'consent' is invalid; pass the `consent` of a preview or a refusal",
+            )
+        })?;
+        match self.shown.replace(shown) {
+            Some(_) => Err(refusal("the query has 'consent' twice; give it once")),
+            None => Ok(()),
+        }
+    }
+
+    fn into_flags(self, rule: ConsentRule) -> Result<Flags> {
+        let accepts_any = self.on.contains(&ACCEPT_LOSS);
+        let is_explicit = rule == ConsentRule::OnRequest && !self.off.contains(&ACCEPT_LOSS);
+        let consent = match self.shown {
+            Some(_) if accepts_any => {
+                return Err(refusal(
+                    "'consent' accepts only the losses that were shown, and 'accept_loss' all; give one",
+                ));
+            }
+            Some(shown) => Consent::Shown(shown),
+            None if accepts_any || is_explicit => Consent::Any,
+            None => Consent::Withheld,
+        };
+        let on = self.on;
+        Ok(Flags { on, consent })
+    }
+
     /// Adds one mention of a flag. `value` is `None` if it is not a boolean.
     fn add(&mut self, flag: Flag, value: Option<bool>) -> Result<()> {
         let name = flag.name;
@@ -123,7 +164,9 @@ impl GivenFlags {
 
 /// `place` is "query" or "body".
 fn unknown(options: &Options, name: &str, place: &str) -> ApiError {
-    let flags = Vec::from_iter(options.flags.iter().map(|flag| flag.name)).join(", ");
+    let flags = options.flags.iter().map(|flag| flag.name);
+    let consent = (options.consent != ConsentRule::NoPreview).then_some("consent (in the query)");
+    let flags = Vec::from_iter(flags.chain(consent)).join(", ");
     let fields = options.fields.join(", ");
     let known = match (flags.is_empty(), fields.is_empty()) {
         (true, true) => "no options".to_owned(),
@@ -143,7 +186,6 @@ fn refusal(why: &str) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::flags::ACCEPT_LOSS;
 
     const STRICT: (&str, &str) = ("/queues/{vhost}/{queue}/overrides/{key}", "PUT");
     const LENIENT: (&str, &str) = ("/queues/{vhost}/{queue}", "DELETE");
@@ -165,7 +207,8 @@ mod tests {
             ("", r#"{"dry\u005frun": "Yes"}"#, vec![DRY_RUN]),
             ("dry_run=off", r#"{"accept_loss": true}"#, vec![ACCEPT_LOSS]),
         ] {
-            assert_eq!(read(STRICT, query, body), Ok(Flags(on)), "{query} {body}");
+            let found = read(STRICT, query, body).map(|flags| flags.on);
+            assert_eq!(found, Ok(on), "{query} {body}");
         }
     }
 
@@ -175,6 +218,9 @@ mod tests {
             ("dryrun=true", "", "unknown option 'dryrun'"),
             ("value=1", "", "query has the unknown option 'value'"),
             ("", r#"{"Dry_Run": true}"#, "unknown option 'Dry_Run'"),
+            ("consent=true", "", "'consent' is invalid"),
+            ("consent=1-1&consent=1-1", "", "'consent' twice"),
+            ("consent=1-1&accept_loss=1", "", "give one"),
             ("dry_run=", "", "'dry_run' is not a boolean"),
             ("", r#"{"dry_run": null}"#, "'dry_run' is not a boolean"),
             ("", r#"{"dry_run": 2}"#, "'dry_run' is not a boolean"),
@@ -192,8 +238,28 @@ mod tests {
     }
 
     #[test]
+    fn only_a_request_in_the_form_of_rabbitmq_consents_by_default() {
+        let policy = ("/policies/{vhost}/{policy}", "PUT");
+        let shown = Consent::Shown(Losses::parse("1-1").expect("a consent"));
+        for (route, query, consent) in [
+            (STRICT, "", Consent::Withheld),
+            (STRICT, "accept_loss=true", Consent::Any),
+            (STRICT, "consent=1-1", shown.clone()),
+            (policy, "colour=red", Consent::Any),
+            (policy, "accept_loss=false", Consent::Withheld),
+            (policy, "accept_loss=false&consent=1-1", shown),
+        ] {
+            let found = read(route, query, "").map(|flags| flags.consent);
+            assert_eq!(found, Ok(consent), "{route:?} {query}");
+        }
+    }
+
+    #[test]
     fn a_lenient_route_reads_only_its_flags() {
-        let consent = Ok(Flags(vec![ACCEPT_LOSS]));
+        let consent = Ok(Flags {
+            on: vec![ACCEPT_LOSS],
+            consent: Consent::Any,
+        });
         assert_eq!(read(LENIENT, "x=1&accept_loss=True", "not JSON"), consent);
         let body = r#"{"mode": 1, "mode": 2, "accept_loss": "on"}"#;
         assert_eq!(read(LENIENT, "", body), consent);

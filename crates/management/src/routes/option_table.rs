@@ -14,6 +14,19 @@ pub(super) struct Options {
     pub(super) fields: &'static [&'static str],
     /// The limit of a body that the check reads.
     pub(super) body_bytes_max: usize,
+    pub(super) consent: ConsentRule,
+}
+
+/// How a route treats a change that loses messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ConsentRule {
+    /// It has no preview, and so does not take `consent`.
+    NoPreview,
+    /// The change needs `consent` or `accept_loss`.
+    Required,
+    /// RabbitMQ has the route, so the change is made unless the query has `consent` or `accept_loss=false`.
+    /// The body is RabbitMQ's, and has no options.
+    OnRequest,
 }
 
 /// Returns the options of a method of a route. `path` is the route's pattern below `/api`.
@@ -32,6 +45,15 @@ const fn strict(flags: &'static [Flag], fields: &'static [&'static str]) -> Opti
         flags,
         fields,
         body_bytes_max: DEFAULT_BYTES_MAX,
+        consent: ConsentRule::NoPreview,
+    }
+}
+
+/// Like [`strict`], for a change that may lose messages.
+const fn lossy(flags: &'static [Flag], fields: &'static [&'static str]) -> Options {
+    Options {
+        consent: ConsentRule::Required,
+        ..strict(flags, fields)
     }
 }
 
@@ -42,6 +64,12 @@ const RABBITMQ: Options = Options {
     is_strict: false,
     ..NONE
 };
+/// For a route that RabbitMQ has, and whose change may lose messages.
+const RABBITMQ_LOSSY: Options = Options {
+    flags: &[ACCEPT_LOSS],
+    consent: ConsentRule::OnRequest,
+    ..RABBITMQ
+};
 /// For a preview, a test or a step of a login, where an ignored option does no harm.
 const CHANGES_NOTHING: Options = RABBITMQ;
 
@@ -51,10 +79,10 @@ const DISCARD: Options = strict(
     &[DRY_RUN],
     &["filter", "after", "until", "entries", "limit", "rate"],
 );
-const MOVE: Options = strict(
-    &[DRY_RUN],
+const MOVE: Options = lossy(
+    PLANNED,
     &[
-        "to", "address", "filter", "after", "cursor", "until", "entries", "limit", "rate",
+        "to", "address", "filter", "after", "cursor", "tally", "until", "entries", "limit", "rate",
     ],
 );
 const ALARM_LIMITS: Options = strict(
@@ -70,7 +98,7 @@ const ALARM_LIMITS: Options = strict(
 );
 const POLICY_FILES: Options = Options {
     body_bytes_max: LARGE_BYTES_MAX,
-    ..strict(&[ACCEPT_LOSS], &["policies", "defaults", "objects"])
+    ..lossy(&[ACCEPT_LOSS], &["policies", "defaults", "objects"])
 };
 
 /// The path, the methods, and their options. Ordered by path.
@@ -85,13 +113,14 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/bindings/{vhost}/e/{source}/{kind}/{destination}/{key}", "DELETE", RABBITMQ),
     ("/cluster-name", "PUT", RABBITMQ),
     ("/cluster/groups/{group}/members", "PUT", strict(&[], &["nodes"])),
-    ("/cluster/nodes/{node}", "DELETE", strict(&[ACCEPT_LOSS], &[])),
+    ("/cluster/nodes/{node}", "DELETE", lossy(&[ACCEPT_LOSS], &[])),
     ("/cluster/nodes/{node}", "PUT", strict(&[], &["address"])),
+    ("/cluster/nodes/{node}/plan", "POST", CHANGES_NOTHING),
     ("/cluster/resize", "PUT", strict(&[], &["nodes"])),
     ("/connections/username/{user}", "DELETE", RABBITMQ),
     ("/connections/{name}", "DELETE", RABBITMQ),
-    ("/definitions", "POST", RABBITMQ),
-    ("/definitions/{vhost}", "POST", RABBITMQ),
+    ("/definitions", "POST", RABBITMQ_LOSSY),
+    ("/definitions/{vhost}", "POST", RABBITMQ_LOSSY),
     ("/exchanges/{vhost}/{exchange}", "PUT DELETE", RABBITMQ),
     ("/exchanges/{vhost}/{exchange}/delayed/discard", "POST", DISCARD),
     ("/exchanges/{vhost}/{exchange}/publish", "POST", RABBITMQ),
@@ -108,11 +137,11 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/login/oauth2/token", "POST", CHANGES_NOTHING),
     ("/nodes/{node}/actions", "POST", strict(&[], &["action"])),
     ("/nodes/{node}/alarm-limits", "PUT", ALARM_LIMITS),
-    ("/operator-policies/{vhost}/{policy}", "PUT DELETE", RABBITMQ),
+    ("/operator-policies/{vhost}/{policy}", "PUT DELETE", RABBITMQ_LOSSY),
     ("/operator-policies/{vhost}/{policy}/plan", "POST", CHANGES_NOTHING),
     ("/parameters/{component}/{vhost}/{name}", "PUT DELETE", RABBITMQ),
     ("/permissions/{vhost}/{user}", "PUT DELETE", RABBITMQ),
-    ("/policies/{vhost}/{policy}", "PUT DELETE", RABBITMQ),
+    ("/policies/{vhost}/{policy}", "PUT DELETE", RABBITMQ_LOSSY),
     ("/policies/{vhost}/{policy}/plan", "POST", CHANGES_NOTHING),
     ("/policy-files/apply", "POST", POLICY_FILES),
     ("/policy-files/consent/{id}", "PUT", NONE),
@@ -125,15 +154,15 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/queues/{vhost}/{queue}", "DELETE", Options { flags: &[ACCEPT_LOSS], ..RABBITMQ }),
     ("/queues/{vhost}/{queue}", "PUT", RABBITMQ),
     ("/queues/{vhost}/{queue}/actions", "POST", RABBITMQ),
-    ("/queues/{vhost}/{queue}/arguments", "PUT", strict(PLANNED, &["arguments"])),
+    ("/queues/{vhost}/{queue}/arguments", "PUT", lossy(PLANNED, &["arguments"])),
     ("/queues/{vhost}/{queue}/contents", "DELETE", RABBITMQ),
     ("/queues/{vhost}/{queue}/discard", "POST", DISCARD),
-    ("/queues/{vhost}/{queue}/earlier-arguments", "DELETE", strict(PLANNED, &[])),
+    ("/queues/{vhost}/{queue}/earlier-arguments", "DELETE", lossy(PLANNED, &[])),
     ("/queues/{vhost}/{queue}/get", "POST", RABBITMQ),
     ("/queues/{vhost}/{queue}/move", "POST", MOVE),
     ("/queues/{vhost}/{queue}/offsets/{name}", "DELETE", NONE),
-    ("/queues/{vhost}/{queue}/overrides/{key}", "DELETE", strict(PLANNED, &[])),
-    ("/queues/{vhost}/{queue}/overrides/{key}", "PUT", strict(PLANNED, &["value", "duration_ms"])),
+    ("/queues/{vhost}/{queue}/overrides/{key}", "DELETE", lossy(PLANNED, &[])),
+    ("/queues/{vhost}/{queue}/overrides/{key}", "PUT", lossy(PLANNED, &["value", "duration_ms"])),
     ("/queues/{vhost}/{queue}/pause", "PUT", strict(&[], &["duration_ms"])),
     ("/queues/{vhost}/{queue}/redrive", "POST", MOVE),
     ("/queues/{vhost}/{queue}/resume", "PUT", NONE),

@@ -4,12 +4,16 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::VhostName;
-use broker_core::metadata::{MetadataChange, Vhost};
+use broker_core::consequences::Consent;
+use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 
+use super::change::Draft;
+use super::dry_run::check_change;
 use super::{RouteTable, delete_status, put_status};
 use crate::access::Caller;
 use crate::error::{ApiError, Result};
+use crate::http::flags::Flags;
 use crate::http::json_body::{Body, LargeBody};
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
@@ -146,19 +150,25 @@ fn policy_response(
 async fn put(
     caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
+    flags: Flags,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
-    set(&api, &caller, vhost, &policy, PolicyScope::User, &body).await
+    let vhost = accessible_vhost(&api, &caller, vhost)?;
+    let change = change_to_set(&api, vhost, PolicyScope::User, &policy, &body)?;
+    Ok(put_status(&apply(&api, change, &flags.consent).await?))
 }
 
 async fn operator_put(
     caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
+    flags: Flags,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
 ) -> Result<StatusCode> {
-    set(&api, &caller, vhost, &policy, PolicyScope::Operator, &body).await
+    let vhost = accessible_vhost(&api, &caller, vhost)?;
+    let change = change_to_set(&api, vhost, PolicyScope::Operator, &policy, &body)?;
+    Ok(put_status(&apply(&api, change, &flags.consent).await?))
 }
 
 /// Returns the vhost's name, if it exists and the caller has access to it.
@@ -170,8 +180,15 @@ pub(super) fn accessible_vhost(api: &Api, caller: &Caller, vhost: String) -> Res
     Ok(vhost)
 }
 
-pub(super) fn form_of(name: &str, body: &Body) -> Result<PolicyForm> {
-    Ok(PolicyForm {
+/// Reads the body of a `PUT`.
+pub(super) fn change_to_set(
+    api: &Api,
+    vhost: VhostName,
+    scope: PolicyScope,
+    name: &str,
+    body: &Body,
+) -> Result<MetadataChange> {
+    let mut policy = PolicyForm {
         name: name.into(),
         pattern: body.policy_value("pattern")?,
         apply_to: body.policy_value("apply-to")?,
@@ -179,43 +196,47 @@ pub(super) fn form_of(name: &str, body: &Body) -> Result<PolicyForm> {
         priority: body.policy_value("priority")?,
         additive: body.policy_value("additive")?,
         until_ms: body.policy_value("until_ms")?,
+    };
+    let metadata = api.broker().metadata();
+    policy.keep_stored_fields(metadata.vhost(&vhost)?.policies(scope).find(name));
+    Ok(MetadataChange::SetPolicy {
+        vhost,
+        scope,
+        policy,
     })
 }
 
-async fn set(
-    api: &Api,
-    caller: &Caller,
-    vhost: String,
-    name: &str,
-    scope: PolicyScope,
-    body: &Body,
-) -> Result<StatusCode> {
-    let vhost = accessible_vhost(api, caller, vhost)?;
-    let policy = form_of(name, body)?;
-    let outcome = api
-        .apply(MetadataChange::SetPolicy {
-            vhost,
-            scope,
-            policy,
-        })
-        .await?;
-    Ok(put_status(&outcome))
+async fn apply(api: &Api, change: MetadataChange, consent: &Consent) -> Result<MetadataOutcome> {
+    // No preview could stop the change, and the response would not show it.
+    if *consent == Consent::Any {
+        return api.apply(change).await;
+    }
+    let drafted = change.clone();
+    let (draft, ()) = Draft::new(api, move |before| {
+        check_change(before, &drafted)?;
+        Ok((before.preview(&drafted)?.0, ()))
+    })
+    .await?;
+    let (outcome, _) = draft.commit(api, consent, api.apply(change)).await?;
+    Ok(outcome)
 }
 
 async fn delete(
     caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
+    flags: Flags,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    remove(&api, &caller, vhost, &policy, PolicyScope::User).await
+    remove(&api, &caller, vhost, &policy, PolicyScope::User, &flags).await
 }
 
 async fn operator_delete(
     caller: Caller,
     Path((vhost, policy)): Path<(String, String)>,
+    flags: Flags,
     State(api): State<Api>,
 ) -> Result<StatusCode> {
-    remove(&api, &caller, vhost, &policy, PolicyScope::Operator).await
+    remove(&api, &caller, vhost, &policy, PolicyScope::Operator, &flags).await
 }
 
 async fn remove(
@@ -224,6 +245,7 @@ async fn remove(
     vhost: String,
     name: &str,
     scope: PolicyScope,
+    flags: &Flags,
 ) -> Result<StatusCode> {
     let vhost = VhostName::new(vhost);
     caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
@@ -232,5 +254,5 @@ async fn remove(
         scope,
         name: name.into(),
     };
-    delete_status(&api.apply(change).await?)
+    delete_status(&apply(api, change, &flags.consent).await?)
 }

@@ -4,20 +4,18 @@ use std::collections::HashMap;
 
 use axum::Json;
 use axum::extract::State;
+use broker_core::VhostName;
+use broker_core::consequences::{self, Consequence, Warning};
 use broker_core::definitions::ImportedObject;
 use broker_core::metadata::{self, Metadata, MetadataChange, ObjectPlan, Vhost};
 use broker_core::policy::{Policy, PolicyOrigin, PolicyScope};
-use broker_core::{VhostName, consequences};
-use management_api::{
-    ChangedValue, Consequence, OverriddenMatch, PlannedChange, PolicyNames, PolicyPlan,
-};
+use management_api::{ChangedValue, OverriddenMatch, PlannedChange, PolicyNames, PolicyPlan};
 
 use super::RouteTable;
-use super::policies::{accessible_vhost, form_of};
+use super::change::{Draft, LISTED_DEFAULT, preview_of};
+use super::policies::{accessible_vhost, change_to_set};
 use crate::access::Caller;
-use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::file_changes::current_consequences;
 use crate::http::json_body::{Body, LargeBody};
 use crate::http::list::ListQuery;
 use crate::http::methods::post;
@@ -26,8 +24,6 @@ use crate::http::path_params::Path;
 use crate::render;
 use crate::routes::dry_run::check_change;
 use crate::state::Api;
-
-pub(super) const LISTED_DEFAULT: usize = 100;
 
 const PLAN_QUERY: &[QueryParameter] = &[
     QueryParameter {
@@ -68,7 +64,7 @@ async fn user_plan(
     LargeBody(body): LargeBody,
 ) -> Result<Json<PolicyPlan>> {
     let vhost = accessible_vhost(&api, &caller, vhost)?;
-    run_blocking(move || plan(&api, &vhost, PolicyScope::User, &policy, &query, &body)).await
+    plan(&api, vhost, PolicyScope::User, &policy, &query, &body).await
 }
 
 async fn operator_plan(
@@ -79,105 +75,107 @@ async fn operator_plan(
     LargeBody(body): LargeBody,
 ) -> Result<Json<PolicyPlan>> {
     let vhost = accessible_vhost(&api, &caller, vhost)?;
-    run_blocking(move || plan(&api, &vhost, PolicyScope::Operator, &policy, &query, &body)).await
+    plan(&api, vhost, PolicyScope::Operator, &policy, &query, &body).await
 }
 
-fn plan(
+async fn plan(
     api: &Api,
-    vhost: &VhostName,
+    vhost: VhostName,
     scope: PolicyScope,
     name: &str,
     query: &ListQuery,
     body: &Body,
 ) -> Result<Json<PolicyPlan>> {
     let limit: usize = query.number("limit")?.unwrap_or(LISTED_DEFAULT);
-    // Plan on a copy of the metadata, so that the lock is not held meanwhile.
-    let metadata = api.broker().metadata().clone();
-    let current = metadata.vhost(vhost)?;
-    let change = if !query.is_on("delete") {
-        MetadataChange::SetPolicy {
-            vhost: vhost.clone(),
-            scope,
-            policy: form_of(name, body)?,
-        }
-    } else if current.policies(scope).find(name).is_some() {
-        MetadataChange::DeletePolicy {
-            vhost: vhost.clone(),
-            scope,
-            name: name.into(),
-        }
+    let change = if query.is_on("delete") {
+        let metadata = api.broker().metadata();
+        let stored = metadata.vhost(&vhost)?.policies(scope).find(name);
+        let name = stored
+            .map(|_| name.into())
+            .ok_or(ApiError::ObjectNotFound)?;
+        MetadataChange::DeletePolicy { vhost, scope, name }
     } else {
-        return Err(ApiError::ObjectNotFound);
+        change_to_set(api, vhost, scope, name, body)?
     };
-    Ok(Json(
-        Preview::of(api, &metadata, &change)?.render(&metadata, &change, limit)?,
-    ))
+    let (draft, outline) = Outline::draft(api, &change, limit).await?;
+    Ok(Json(outline.with(&draft.preview(api).await)))
 }
 
-/// What one change of a policy or of a queue's arguments would do.
-pub(super) struct Preview {
-    pub(super) after: Metadata,
-    plan: metadata::PolicyPlan,
-    /// With the losses first.
-    pub(super) consequences: Vec<Consequence>,
+/// The plan of one change of a policy or of a queue's arguments, before its consequences are known.
+pub(super) struct Outline {
+    plan: PolicyPlan,
+    warnings: Vec<Warning>,
+    limit: usize,
 }
 
-impl Preview {
-    /// Waits for the counts of queues, so it must run on the blocking pool.
-    pub(super) fn of(api: &Api, metadata: &Metadata, change: &MetadataChange) -> Result<Self> {
-        check_change(metadata, change)?;
-        let (after, plan) = metadata.preview(change)?;
-        let found = current_consequences(api.broker(), metadata, &after);
-        let object = ImportedObject::of(change);
-        let warnings = consequences::new_warnings(metadata, &after, |own| {
-            Some(&own.object) == object.as_ref()
-        });
-        Ok(Self {
-            consequences: render::consequences(&found, &warnings, &[]),
-            after,
-            plan,
-        })
-    }
-
-    /// Lists at most `limit` objects of each kind.
-    pub(super) fn render(
-        self,
-        metadata: &Metadata,
+impl Outline {
+    /// Makes the change on a copy. The plan lists at most `limit` objects of each kind.
+    pub(super) async fn draft(
+        api: &Api,
         change: &MetadataChange,
         limit: usize,
-    ) -> Result<PolicyPlan> {
-        let Self {
-            plan,
-            consequences: mut listed,
-            ..
-        } = self;
-        let count = listed.len();
-        listed.truncate(limit);
-        let mut overridden = Vec::new();
-        if let MetadataChange::SetPolicy {
-            vhost,
-            scope,
-            policy,
-        } = change
-        {
-            let policy = Policy::parse(policy, *scope, PolicyOrigin::Api, vhost)?;
-            if !policy.is_additive {
-                overridden = overridden_matches(metadata.vhost(vhost)?, *scope, &policy, &plan);
-            }
-        }
-        let overridden_count = overridden.len();
-        overridden.truncate(limit);
-        Ok(PolicyPlan {
-            queue_count: plan.queues.len(),
-            queues: first_by_name(plan.queues, limit),
-            exchange_count: plan.exchanges.len(),
-            exchanges: first_by_name(plan.exchanges, limit),
-            overridden_count,
-            overridden,
-            consequence_count: count,
-            consequences: listed,
+    ) -> Result<(Draft, Self)> {
+        let change = change.clone();
+        Draft::new(api, move |before| {
+            check_change(before, &change)?;
+            let (after, changed) = before.preview(&change)?;
+            let object = ImportedObject::of(&change);
+            let warnings = consequences::new_warnings(before, &after, |warning| {
+                Some(&warning.object) == object.as_ref()
+            });
+            let outline = Self {
+                plan: list_objects(before, &change, changed, limit)?,
+                warnings,
+                limit,
+            };
+            Ok((after, outline))
         })
+        .await
     }
+
+    /// Returns the complete plan.
+    pub(super) fn with(self, found: &[Consequence]) -> PolicyPlan {
+        let preview = preview_of(found, &self.warnings, self.limit);
+        PolicyPlan {
+            consequence_count: preview.consequence_count,
+            consequences: preview.consequences,
+            consent: preview.consent,
+            ..self.plan
+        }
+    }
+}
+
+fn list_objects(
+    before: &Metadata,
+    change: &MetadataChange,
+    changed: metadata::PolicyPlan,
+    limit: usize,
+) -> Result<PolicyPlan> {
+    let mut overridden = Vec::new();
+    if let MetadataChange::SetPolicy {
+        vhost,
+        scope,
+        policy,
+    } = change
+    {
+        let policy = Policy::parse(policy, *scope, PolicyOrigin::Api, vhost)?;
+        if !policy.is_additive {
+            overridden = overridden_matches(before.vhost(vhost)?, *scope, &policy, &changed);
+        }
+    }
+    let overridden_count = overridden.len();
+    overridden.truncate(limit);
+    Ok(PolicyPlan {
+        queue_count: changed.queues.len(),
+        queues: first_by_name(changed.queues, limit),
+        exchange_count: changed.exchanges.len(),
+        exchanges: first_by_name(changed.exchanges, limit),
+        overridden_count,
+        overridden,
+        consequence_count: 0,
+        consequences: Vec::new(),
+        consent: None,
+    })
 }
 
 fn first_by_name(mut objects: Vec<ObjectPlan>, limit: usize) -> Vec<PlannedChange> {

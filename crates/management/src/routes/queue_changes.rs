@@ -15,20 +15,17 @@ use broker_core::{VhostName, setting_table};
 use management_api::PolicyPlan;
 
 use super::RouteTable;
-use super::policy_plan::{LISTED_DEFAULT, Preview};
+use super::change::LISTED_DEFAULT;
+use super::policy_plan::Outline;
 use super::queues::{end_time, find};
 use crate::access::Caller;
-use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::http::flags::{ACCEPT_LOSS, DRY_RUN, Flags};
+use crate::http::flags::{DRY_RUN, Flags};
 use crate::http::json_body::{Body, to_policy_value};
 use crate::http::methods::{delete, put};
 use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
-
-/// The number of losses that a refusal lists.
-const LOSSES_LISTED_MAX: usize = 10;
 
 type Plan = Result<Json<PolicyPlan>>;
 
@@ -198,40 +195,26 @@ async fn apply_with_consent(
     queue: QueueId,
     flags: &Flags,
     change: MetadataChange,
-    check: impl FnOnce(&Metadata) -> Result<()> + Send + 'static,
+    check: impl FnOnce(&Metadata) -> Result<()>,
 ) -> Plan {
-    api.broker().caught_up().await;
-    let (shared, planned) = (api.clone(), change.clone());
-    let (plan, before, after) = run_blocking(move || {
-        let metadata = shared.broker().metadata().clone();
-        let preview = Preview::of(&shared, &metadata, &planned)?;
-        check(&preview.after)?;
-        let (before, after) = (
-            metadata.queue_by_id(queue),
-            preview.after.queue_by_id(queue),
-        );
-        let (before, after) = before.zip(after).ok_or(ApiError::ObjectNotFound)?;
-        let (before, after) = (QueueRecord::clone(before), after.settings.clone());
-        let plan = preview.render(&metadata, &planned, LISTED_DEFAULT)?;
-        Ok((plan, before, after))
-    })
-    .await?;
+    let (draft, outline) = Outline::draft(&api, &change, LISTED_DEFAULT).await?;
+    check(&draft.after)?;
+    let (before, after) = (
+        draft.before.queue_by_id(queue),
+        draft.after.queue_by_id(queue),
+    );
+    let (before, after) = before.zip(after).ok_or(ApiError::ObjectNotFound)?;
     // An administrator manages the policies of every vhost, also without permissions in it.
     if matches!(change, MetadataChange::SetQueueArguments { .. }) || !caller.is_administrator() {
-        caller.authorize_settings(&api, &before, &after).await?;
+        caller
+            .authorize_settings(&api, before, &after.settings)
+            .await?;
     }
-    if flags.has(DRY_RUN) {
-        return Ok(Json(plan));
-    }
-    let losses = plan.consequences.iter().filter(|own| own.is_loss);
-    let losses = Vec::from_iter(losses.take(LOSSES_LISTED_MAX).map(|own| own.text.as_str()));
-    if !losses.is_empty() && !flags.has(ACCEPT_LOSS) {
-        return Err(ApiError::Precondition(format!(
-            "nothing was changed, because stored messages would be destroyed: {}; consent with \
-             `accept_loss`",
-            losses.join("; ")
-        )));
-    }
-    api.apply_to_queue(queue, change).await?;
-    Ok(Json(plan))
+    let found = if flags.has(DRY_RUN) {
+        draft.preview(&api).await
+    } else {
+        let commit = api.apply_to_queue(queue, change);
+        draft.commit(&api, &flags.consent, commit).await?.1
+    };
+    Ok(Json(outline.with(&found)))
 }

@@ -2,15 +2,16 @@
 
 use broker::admin::{AuditScope, QueryHandler};
 use broker_core::audit::{Actor, Interface};
+use broker_core::metadata::QueueId;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use crate::access::ClientFilter;
+use crate::cluster::delayed_counts;
 use crate::cluster::links;
 use crate::cluster::peers::delegation;
-use crate::cluster::peers::{PeerQuery, PeerRequest, Query, queries};
+use crate::cluster::peers::{self, PeerQuery, PeerRequest, Query, queries};
 use crate::cluster::traffic;
-use crate::cluster::{delayed_counts, expiring_queues};
 use crate::diagnosis::problems;
 use crate::diagnosis::publisher;
 use crate::http::list::ListQuery;
@@ -40,6 +41,17 @@ impl QueryHandler for PeerQueryHandler {
             };
             // A failure is sent as no bytes, because an empty array would be a valid reply.
             encoded.unwrap_or_default()
+        })
+    }
+
+    fn expiring_queues(&self, queues: Vec<QueueId>) -> BoxFuture<'static, Vec<(QueueId, bool)>> {
+        let api = self.0.upgrade();
+        Box::pin(async move {
+            let Some(api) = api else {
+                return Vec::new();
+            };
+            let replies = peers::ask_peers(api.broker(), queries::ExpiringQueues { queues }).await;
+            replies.partial_rows()
         })
     }
 }
@@ -129,7 +141,7 @@ fn handle_blocking(
             reply::<queries::DelayedMessages>(delayed_counts::local_counts(api))
         }
         PeerQuery::ExpiringQueues(queues) => {
-            reply::<queries::ExpiringQueues>(expiring_queues::local_rows(api.broker(), &queues))
+            reply::<queries::ExpiringQueues>(api.broker().expiring_queues(&queues))
         }
         PeerQuery::Problems(filter) => {
             reply::<queries::Problems>([problems::local_list(api, &filter)])

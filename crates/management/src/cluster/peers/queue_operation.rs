@@ -1,5 +1,7 @@
 //! An operation on the messages of a queue, in the form in which it is sent to the queue's leader.
 
+use broker_core::consequences::Consent;
+use broker_core::moves::Tally;
 use management_api::{MoveBatch, MovedAddress};
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +33,12 @@ pub(crate) struct QueueOperation {
     /// The address that a move was asked to use. A node of 0.5.0 refuses it inside the batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<MovedAddress>,
+    /// The losses that a move may cause.
+    #[serde(default)]
+    pub(crate) consent: Consent,
+    /// The result of the earlier batches of a move.
+    #[serde(default)]
+    pub(crate) tally: Tally,
 }
 
 impl QueueOperation {
@@ -46,6 +54,8 @@ impl QueueOperation {
             queue,
             work,
             address: None,
+            consent: Consent::Withheld,
+            tally: Tally::default(),
         }
     }
 }

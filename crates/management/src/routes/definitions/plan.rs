@@ -9,18 +9,18 @@ use broker_core::VhostName;
 use broker_core::definitions::{Definitions, ImportPlan, ImportProgress, ImportedObject};
 use broker_core::metadata::{Metadata, MetadataChange};
 use management_api::definitions::differences;
-use management_api::{ChangedDefinition, ChangedValue, ImportItem};
+use management_api::{ChangePreview, ChangedDefinition, ChangedValue, ImportItem};
 use serde_json::Value;
 
 use super::simulation::{ChangeError, apply_change};
 use super::{cluster_plan, exporter, item, parse, render};
 use crate::access::Caller;
-use crate::base::blocking::run_blocking;
 use crate::error::Result;
 use crate::http::methods::post;
 use crate::http::path_params::Path;
 use crate::http::raw_body::{LARGE_BYTES_MAX, RequestBody};
 use crate::routes::RouteTable;
+use crate::routes::change::{Draft, LISTED_DEFAULT, preview_of};
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
@@ -45,12 +45,11 @@ async fn of_cluster(
     body: RequestBody,
 ) -> Result<Json<management_api::ImportPlan>> {
     let body = body.read(LARGE_BYTES_MAX).await?;
-    run_blocking(move || {
-        let metadata = api.broker().metadata().clone();
-        let (definitions, unknown) = parse(&body, &metadata)?;
-        let mut plan = cluster_plan(&definitions, &metadata, caller.stored_user())?;
+    preview(&api, move |metadata| {
+        let (definitions, unknown) = parse(&body, metadata)?;
+        let mut plan = cluster_plan(&definitions, metadata, caller.stored_user())?;
         plan.report.warnings.extend(unknown);
-        Ok(Json(simulate(&api, metadata, plan)))
+        Ok(plan)
     })
     .await
 }
@@ -63,18 +62,36 @@ async fn of_vhost(
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
     let body = body.read(LARGE_BYTES_MAX).await?;
-    run_blocking(move || {
-        let metadata = api.broker().metadata().clone();
-        let (definitions, unknown) = parse(&body, &metadata)?;
-        let mut plan = definitions.plan_in(&metadata, &vhost)?;
+    preview(&api, move |metadata| {
+        let (definitions, unknown) = parse(&body, metadata)?;
+        let mut plan = definitions.plan_in(metadata, &vhost)?;
         plan.report.warnings.extend(unknown);
-        Ok(Json(simulate(&api, metadata, plan)))
+        Ok(plan)
     })
     .await
 }
 
+/// Previews the import whose changes `read` returns.
+async fn preview(
+    api: &Api,
+    read: impl FnOnce(&Metadata) -> Result<ImportPlan> + Send + 'static,
+) -> Result<Json<management_api::ImportPlan>> {
+    let shared = api.clone();
+    let (draft, mut plan) = Draft::new(api, move |before| {
+        let changes = read(before)?;
+        Ok(simulate(&shared, before.clone(), changes))
+    })
+    .await?;
+    plan.preview = preview_of(&draft.preview(api).await, &[], LISTED_DEFAULT);
+    Ok(Json(plan))
+}
+
 /// Applies the changes. Unlike an import it continues after a refusal, to find all of them.
-fn simulate(api: &Api, mut metadata: Metadata, plan: ImportPlan) -> management_api::ImportPlan {
+fn simulate(
+    api: &Api,
+    mut metadata: Metadata,
+    plan: ImportPlan,
+) -> (Metadata, management_api::ImportPlan) {
     let before = replaceable_definitions(api, &metadata);
     let mut progress = ImportProgress::new(plan.report);
     let mut errors = Vec::new();
@@ -83,11 +100,13 @@ fn simulate(api: &Api, mut metadata: Metadata, plan: ImportPlan) -> management_a
             errors.push(error_item(change, error));
         }
     }
-    management_api::ImportPlan {
+    let planned = management_api::ImportPlan {
         report: render(progress.into_report()),
         errors,
         differences: changed_values(&before, &replaceable_definitions(api, &metadata)),
-    }
+        preview: ChangePreview::default(),
+    };
+    (metadata, planned)
 }
 
 fn error_item(change: &MetadataChange, error: ChangeError) -> ImportItem {

@@ -48,8 +48,8 @@ fn link_error(metadata: &Metadata, change: &MetadataChange) -> Option<String> {
     links::validation_error(metadata, &change)
 }
 
-/// Returns the first error that the import would have. Call this on the blocking pool.
-pub(super) fn check(plan: &ImportPlan, mut metadata: Metadata) -> Result<()> {
+/// Returns the metadata after the import, or its first error. Call this on the blocking pool.
+pub(super) fn check(plan: &ImportPlan, mut metadata: Metadata) -> Result<Metadata> {
     let mut progress = ImportProgress::new(ImportReport::default());
     for change in &plan.changes {
         apply_change(&mut progress, change, &mut metadata).map_err(|error| match error {
@@ -60,5 +60,5 @@ pub(super) fn check(plan: &ImportPlan, mut metadata: Metadata) -> Result<()> {
             ChangeError::Refused(error) => import_error(&error),
         })?;
     }
-    Ok(())
+    Ok(metadata)
 }

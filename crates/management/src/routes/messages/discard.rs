@@ -166,6 +166,7 @@ fn parse_request(flags: &Flags, mut body: Body) -> Result<MoveBatch> {
         rate,
         dry_run,
         address: None,
+        tally: None,
     };
     selection::check(&request)?;
     Ok(request)

@@ -157,11 +157,8 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
             death_summary::summarize_locally(record.id, api, memory).await
         }
         QueueOperationKind::Move(request) => {
-            Ok(
-                move_messages::run_move(operation.caller, record, api, *request, operation.address)
-                    .await?
-                    .into_response(),
-            )
+            let report = move_messages::run_move(operation, record, api, *request).await?;
+            Ok(report.into_response())
         }
     }
 }

@@ -9,35 +9,40 @@
 //! message is therefore never lost, and it is duplicated only if the node fails between the two
 //! steps. A message that no queue accepts stays in the source queue. So does one that only some
 //! targets accept, and a repeated move then publishes it only to the remaining targets.
+//!
+//! Each batch is previewed first, and is not moved if it pushes messages out of a target without consent.
 
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use broker::admin::{AuditScope, MessageState, QueuedMessage};
-use broker_core::VhostName;
 use broker_core::audit::Action;
+use broker_core::consequences::Consent;
 use broker_core::metadata::{Feature, QueueId, QueueRecord};
-use broker_core::moves::{self, Origin, Visit, Walk};
+use broker_core::moves::{self, Arrival, Batch, Origin, Tally, Visit, Walk};
+use broker_core::{QueueName, VhostName};
 use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget, MovedAddress};
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::filter::{LastDeath, matches, original_key};
 use super::forward;
+use super::move_forecast::{self, OrStays, Permissions};
 use super::selection::{self, DURATION_MAX, MESSAGES_MAX};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::base::time::wall_ms;
 use crate::cluster::peers::{QueueOperation, QueueOperationKind};
 use crate::error::{ApiError, Result};
-use crate::http::flags::{DRY_RUN, Flags};
+use crate::http::flags::{ACCEPT_LOSS, DRY_RUN, Flags};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
 use crate::http::methods::post;
 use crate::http::path_params::Path;
 use crate::routes::RouteTable;
-use crate::routes::internal_client::{Address, InternalClient, MessageCopy};
+use crate::routes::change::{LISTED_DEFAULT, preview_of, refusal};
+use crate::routes::internal_client::{Address, InternalClient, MessageCopy, why_not_moved};
 use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
@@ -76,7 +81,7 @@ async fn move_messages(
     flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (request, address) = parse_request(&flags, body)?;
+    let request = parse_request(&flags, body)?;
     if request.to.is_none() {
         return Err(ApiError::missing_keys(&["to"]));
     }
@@ -85,9 +90,7 @@ async fn move_messages(
             "'cursor' applies only to a redrive; continue a move with 'after'",
         ));
     }
-    let mut operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
-    operation.address = address;
-    forward::run(operation, api, ListQuery::default()).await
+    run_on_leader(caller, path, api, flags.consent, request).await
 }
 
 async fn redrive(
@@ -97,7 +100,7 @@ async fn redrive(
     flags: Flags,
     body: Body,
 ) -> Result<Response> {
-    let (mut request, address) = parse_request(&flags, body)?;
+    let mut request = parse_request(&flags, body)?;
     let is_first_batch = request.after.is_none() && request.cursor.is_none();
     // Messages of one priority need one pass, and a leader that runs 0.5.0 can make no other.
     if is_first_batch
@@ -106,15 +109,36 @@ async fn redrive(
     {
         request.cursor = Walk::by_priority().cursor();
     }
-    let mut operation = QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()));
-    operation.address = address;
+    run_on_leader(caller, path, api, flags.consent, request).await
+}
+
+async fn run_on_leader(
+    caller: Caller,
+    path: Path<(String, String)>,
+    api: Api,
+    consent: Consent,
+    mut request: MoveBatch,
+) -> Result<Response> {
+    // These travel beside the batch between nodes.
+    let (address, tally) = (request.address.take(), request.tally.take());
+    let tally = tally.map(|text| serde_json::from_str::<Tally>(&text));
+    let tally = tally.transpose().map_err(|_| {
+        ApiError::bad_request("invalid 'tally'; pass that of the previous response")
+    })?;
+    let operation = QueueOperation {
+        address,
+        consent,
+        tally: tally.unwrap_or_default(),
+        ..QueueOperation::new(caller, path, QueueOperationKind::Move(request.into()))
+    };
     forward::run(operation, api, ListQuery::default()).await
 }
 
-fn parse_request(flags: &Flags, mut body: Body) -> Result<(MoveBatch, Option<MovedAddress>)> {
+fn parse_request(flags: &Flags, mut body: Body) -> Result<MoveBatch> {
+    body.0.remove(ACCEPT_LOSS.name);
     body.0
         .insert(DRY_RUN.name.into(), flags.has(DRY_RUN).into());
-    // Taken out first, because it travels beside the batch between nodes.
+    // Taken out first, so that its error names it.
     let address = body.0.remove("address").unwrap_or_default();
     let address: Option<MovedAddress> = serde_json::from_value(address)
         .map_err(|_| ApiError::bad_request("'address' must be \"own\" or \"queue\""))?;
@@ -135,16 +159,22 @@ fn parse_request(flags: &Flags, mut body: Body) -> Result<(MoveBatch, Option<Mov
             "'address' applies only to a move to a queue; name one in 'to', or leave 'address' out",
         ));
     }
-    Ok((request, address))
+    Ok(MoveBatch { address, ..request })
 }
 
 pub(super) async fn run_move(
-    caller: Caller,
+    operation: QueueOperation,
     record: Arc<QueueRecord>,
     api: Api,
     request: MoveBatch,
-    address: Option<MovedAddress>,
 ) -> Result<Json<MoveReport>> {
+    let QueueOperation {
+        caller,
+        address,
+        consent,
+        tally,
+        ..
+    } = operation;
     let vhost = record.vhost.clone();
     check_target(&api, &caller, &vhost, request.to.as_ref()).await?;
     let part = MoveJob {
@@ -153,11 +183,12 @@ pub(super) async fn run_move(
         record,
         request,
         address,
+        consent,
         is_by_administrator: caller.is_administrator(),
     };
     // Run in a separate task: held messages must be settled even if the client disconnects.
     let scope = AuditScope::new(AuditScope::current_actor());
-    let work = tokio::spawn(scope.run(async move { part.run(&caller).await }));
+    let work = tokio::spawn(scope.run(async move { part.run(&caller, tally).await }));
     match work.await {
         Ok(report) => Ok(Json(report?)),
         Err(error) => Err(ApiError::Internal(format!(
@@ -198,13 +229,17 @@ struct MoveJob {
     record: Arc<QueueRecord>,
     request: MoveBatch,
     address: Option<MovedAddress>,
+    consent: Consent,
     is_by_administrator: bool,
 }
 
 /// What a request has done so far.
+#[derive(Clone)]
 struct Progress {
     walk: Walk,
     report: MoveReport,
+    /// It includes the earlier requests.
+    tally: Tally,
     /// The most messages that the request may take.
     limit: u64,
 }
@@ -215,19 +250,18 @@ impl Progress {
     }
 }
 
-/// The error is the reason why a message stays in its queue.
-type OrStays<T> = std::result::Result<T, String>;
-
 /// A message that matched the filter, with the copy to publish.
 struct SelectedMessage {
     entry: u64,
     death: Option<LastDeath>,
     copy: MessageCopy,
+    /// Where the copy would arrive.
+    route: OrStays<Arrival>,
 }
 
 impl MoveJob {
     /// Moves the next messages, until the walk ends or the request reaches one of its bounds.
-    async fn run(self, caller: &Caller) -> Result<MoveReport> {
+    async fn run(self, caller: &Caller, tally: Tally) -> Result<MoveReport> {
         let (part, begun) = (Arc::new(self), tokio::time::Instant::now());
         let (request, queue) = (&part.request, part.record.id);
         let walk = request
@@ -243,9 +277,10 @@ impl MoveJob {
                 dry_run: request.dry_run,
                 ..MoveReport::default()
             },
+            tally,
             limit: limit.min(selection::messages_max(request) as u64),
         };
-        let more = loop {
+        let more = 'walk: loop {
             // A later pass must not find the messages that were dead-lettered again meanwhile.
             let newest_entry = progress.report.newest_entry;
             let within = progress.walk.next_entry()..=newest_entry.unwrap_or(u64::MAX);
@@ -258,7 +293,14 @@ impl MoveJob {
             let last_listed = found.messages.last().map(|message| message.entry);
             let mut listed = VecDeque::from(found.messages);
             while !listed.is_empty() && !progress.is_at_limit() && begun.elapsed() < DURATION_MAX {
-                progress = Self::run_batch(&part, caller, &mut listed, progress).await?;
+                match Self::run_batch(&part, caller, &mut listed, progress.clone()).await {
+                    Ok(further) => progress = further,
+                    // What has been moved must be reported, so the refusal is left to the next request.
+                    Err(ApiError::NeedsConsent { .. }) if progress.report.moved > 0 => {
+                        break 'walk true;
+                    }
+                    Err(error) => return Err(error),
+                }
             }
             let is_pass_over = !found.is_partial
                 && last_listed.is_none_or(|last| last < progress.walk.next_entry());
@@ -270,7 +312,11 @@ impl MoveJob {
             }
         };
         selection::pace(request, begun, progress.report.moved).await;
+        let found = progress.tally.consequences(&part.vhost);
+        let is_needed = more && !progress.tally.is_empty();
         Ok(MoveReport {
+            tally: is_needed.then(|| crate::render::json(&progress.tally).to_string()),
+            preview: preview_of(&found, &[], LISTED_DEFAULT),
             more,
             last_entry: progress.walk.last_finished_entry(),
             cursor: progress.walk.cursor().filter(|_| more),
@@ -291,54 +337,64 @@ impl MoveJob {
         let job = part.clone();
         let (mut progress, chosen) =
             run_blocking(move || Ok(job.select_batch(batch, progress))).await?;
-        let outcome = &mut progress.report;
-        if part.request.dry_run {
-            let chosen = part.permitted(caller, chosen, outcome).await?;
-            let capacity = SAMPLES_MAX - outcome.samples.len();
-            outcome
-                .samples
-                .extend(chosen.iter().take(capacity).map(sample));
-        } else if !chosen.is_empty() {
-            let mut client = InternalClient::open(part.api.broker(), caller, &part.vhost).await?;
-            let moved = move_selected(&mut client, part.record.id, &chosen, outcome).await;
-            client.close().await;
-            part.audit(moved?);
+        if chosen.is_empty() {
+            return Ok(progress);
         }
+        let routes = part.permitted_routes(caller, &chosen).await?;
+        let arrivals = Vec::from_iter(routes.iter().flatten().cloned());
+        let batch = Batch {
+            vhost: &part.vhost,
+            earlier: &progress.tally,
+            arrivals: &arrivals,
+        };
+        let consent = (!part.request.dry_run).then_some(&part.consent);
+        let commit = part.commit(caller, &chosen, &mut progress.report);
+        let decision = part.api.broker().change(&batch, consent, commit).await;
+        let (mut tally, refusals) = batch.forecast(&decision.preview.contents);
+        match decision.committed {
+            Some(result) => {
+                result?;
+                tally.mark_sent();
+            }
+            None if part.request.dry_run => {
+                report_dry_run(&chosen, routes, refusals, &mut progress.report);
+            }
+            None => return Err(refusal(&decision.preview.consequences, &part.consent)),
+        }
+        progress.tally = tally;
         Ok(progress)
     }
 
-    /// Returns the messages that the caller may publish to their targets, and counts the others as
-    /// refused. In a real move, the channel that publishes them decides this.
-    async fn permitted(
+    /// Returns the route of each message, unless the caller may not publish it.
+    async fn permitted_routes(
         &self,
         caller: &Caller,
-        chosen: Vec<SelectedMessage>,
-        outcome: &mut MoveReport,
-    ) -> Result<Vec<SelectedMessage>> {
-        let mut decided: HashMap<Address, bool> = HashMap::new();
-        let mut permitted = Vec::new();
+        chosen: &[SelectedMessage],
+    ) -> Result<Vec<OrStays<Arrival>>> {
+        let (mut permissions, mut routes) = (Permissions::default(), Vec::new());
         for message in chosen {
-            let to = &message.copy.to;
-            if !decided.contains_key(to) {
-                let key = String::from_utf8_lossy(&to.1);
-                let check = caller.authorize_route(&self.api, &self.vhost, &to.0, Some(&*key));
-                let is_permitted = match check.await {
-                    Ok(()) => true,
-                    Err(ApiError::Forbidden(reason)) => {
-                        outcome.add_reason(&reason);
-                        false
-                    }
-                    Err(error) => return Err(error),
-                };
-                decided.insert(to.clone(), is_permitted);
+            let mut route = message.route.clone();
+            // A real move needs to know in advance only what could push messages out.
+            if self.request.dry_run || route.as_ref().is_ok_and(Arrival::meets_limit) {
+                let check = permissions.check(&self.api, caller, &self.record, &message.copy.to);
+                route = check.await?.and(route);
             }
-            if decided[to] {
-                permitted.push(message);
-            } else {
-                outcome.refused += 1;
-            }
+            routes.push(route);
         }
-        Ok(permitted)
+        Ok(routes)
+    }
+
+    async fn commit(
+        &self,
+        caller: &Caller,
+        chosen: &[SelectedMessage],
+        outcome: &mut MoveReport,
+    ) -> Result<()> {
+        let mut client = InternalClient::open(self.api.broker(), caller, &self.vhost).await?;
+        let moved = move_selected(&mut client, self.record.id, chosen, outcome).await;
+        client.close().await;
+        self.audit(moved?);
+        Ok(())
     }
 
     /// Records a batch that was moved. Each has its own record, because a later one may fail.
@@ -458,15 +514,17 @@ impl MoveJob {
                     }
                 }
             };
+            let copy = MessageCopy {
+                to,
+                shown,
+                properties: view.properties.to_vec(),
+                body: view.body.to_vec(),
+            };
             Some(Ok(SelectedMessage {
                 entry: message.entry,
                 death,
-                copy: MessageCopy {
-                    to,
-                    shown,
-                    properties: view.properties.to_vec(),
-                    body: view.body.to_vec(),
-                },
+                route: move_forecast::route(&self.api, &self.record, &copy),
+                copy,
             }))
         })?
     }
@@ -550,6 +608,28 @@ fn next_batch(listed: &mut VecDeque<QueuedMessage>) -> (Vec<QueuedMessage>, usiz
         batch.push(message);
     }
     (batch, bytes)
+}
+
+/// Adds to `outcome` what would become of the messages. `refusals` has an entry for each that has a route.
+fn report_dry_run(
+    chosen: &[SelectedMessage],
+    routes: Vec<OrStays<Arrival>>,
+    refusals: Vec<Option<QueueName>>,
+    outcome: &mut MoveReport,
+) {
+    let mut refusals = refusals.into_iter();
+    for (message, route) in chosen.iter().zip(routes) {
+        let stays = route.err().or_else(|| {
+            let queue = refusals.next()??;
+            Some(why_not_moved(&message.copy.to, Some(&queue)))
+        });
+        if let Some(reason) = stays {
+            outcome.refused += 1;
+            outcome.add_reason(&reason);
+        } else if outcome.samples.len() < SAMPLES_MAX {
+            outcome.samples.push(sample(message));
+        }
+    }
 }
 
 fn sample(chosen: &SelectedMessage) -> MoveSample {
