@@ -4,6 +4,7 @@
 mod alarms;
 mod amqprs_flow;
 mod audit;
+mod consent;
 mod consumer_pools;
 mod federation;
 mod flow_scenarios;

@@ -150,8 +150,8 @@ fn a_queue_whose_only_replica_is_lost_keeps_no_node_unready_and_continues_empty(
     assert_eq!(cluster.start_one_more(&[1, 2], &[]), 4);
     expect_readiness(&cluster, 4, 200, "ok");
     let refused = cluster.http(1).send("DELETE", "/api/cluster/nodes/3", None);
-    assert_eq!(refused.status, 400, "{}", refused.text);
-    let loss = "may lose all messages: 'only' in vhost '/'.";
+    assert_eq!(refused.status, 412, "{}", refused.text);
+    let loss = "queue 'only' in vhost '/' has no current replica on a running node";
     assert!(refused.text.contains(loss), "{}", refused.text);
     let path = "/api/cluster/nodes/3?accept_loss=true";
     assert_eq!(cluster.http(1).send("DELETE", path, None).status, 204);
@@ -160,4 +160,26 @@ fn a_queue_whose_only_replica_is_lost_keeps_no_node_unready_and_continues_empty(
     expect_confirms(&cluster, 4, &queues, "after");
     assert_eq!(cluster.channel(1).get_soon("only").text(), "after");
     expect_readiness(&cluster, 4, 200, "ok");
+}
+
+#[test]
+fn the_classic_queues_of_a_node_need_consent_except_with_the_command_of_rabbitmq() {
+    let mut cluster = TestCluster::start();
+    let channel = cluster.channel(3);
+    channel.declare(&QueueSpec::durable("on-three"));
+    channel.put_all("on-three", ["m"]);
+    cluster.kill(3);
+    expect_running(&cluster, &[1, 2]);
+    let loss = "LOSS: queue 'on-three' in vhost '/' is deleted with its messages";
+    for (command, code) in [("cluster forget 3 --dry-run", 0), ("cluster forget 3", 65)] {
+        let (exit, text) = sluicectl(&cluster, command);
+        assert!(
+            exit == Some(code) && text.contains(loss),
+            "{command}: {text}"
+        );
+    }
+    let queue = "/api/queues/%2F/on-three?disable_stats=true";
+    assert_eq!(cluster.http(1).status(queue), 200);
+    expect_success(&cluster, "forget_cluster_node 3");
+    assert_eq!(cluster.http(1).status(queue), 404);
 }

@@ -120,6 +120,13 @@ fn a_node_that_is_gone_is_forgotten_and_another_takes_its_place() {
     );
     cluster.kill(3);
     let forgotten = || http.send("DELETE", third, None).status;
+    expect_soon("its classic queue needs consent", &412, forgotten);
+    let plan = http.post(&format!("{third}/plan"), &json!({}));
+    let consent = plan["consent"].as_str().expect("There is a loss.");
+    let forgotten = || {
+        http.send("DELETE", &format!("{third}?consent={consent}"), None)
+            .status
+    };
     expect_soon("the dead node can be removed", &204, forgotten);
     assert_eq!(http.send("DELETE", third, None).status, 404);
     expect_soon("the nodes", &BTreeSet::from([1, 2]), || nodes(&cluster, 2));

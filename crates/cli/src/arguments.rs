@@ -16,6 +16,9 @@ use crate::output::{Format, TableStyle};
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct GlobalOptions {
+    /// Whether the command is one of `sluicectl`, and not one of RabbitMQ's tools.
+    #[arg(skip)]
+    pub(crate) is_sluicectl: bool,
     /// Saved context to use instead of the current one [env: SLUICECTL_CONTEXT].
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,

@@ -6,6 +6,7 @@ pub(crate) mod backup;
 pub(crate) mod bind;
 pub(crate) mod close;
 pub(crate) mod cluster;
+mod consent;
 pub(crate) mod context;
 pub(crate) mod declare;
 pub(crate) mod definitions;

@@ -141,6 +141,7 @@ impl From<ClientError> for Failure {
                 Self::new(EX_TEMPFAIL, text).next_step("try again with a longer --timeout SECONDS")
             }
             ClientError::Refused { status, reason, .. } => refused(status, reason),
+            ClientError::NeedsConsent(needed) => refused(412, needed.reason),
             ClientError::Unreadable { .. } => Self::new(EX_SOFTWARE, text)
                 .next_step("check that --url points to the management port (15672 by default)"),
         }

@@ -44,7 +44,11 @@ fn main() -> ExitCode {
 
 fn run() -> Result<(), Failure> {
     match invocation::parse_invocation(std::env::args_os()) {
-        Invocation::Native(arguments) => native::execute(native::parse(arguments)),
+        Invocation::Native(arguments) => {
+            let mut arguments = native::parse(arguments);
+            arguments.global.is_sluicectl = true;
+            native::execute(arguments)
+        }
         Invocation::Rabbitmqadmin(arguments) => rabbitmqadmin::run(arguments),
         Invocation::Rabbitmqctl(arguments) => rabbitmqctl::run(arguments),
         Invocation::RabbitmqPlugins(arguments) => rabbitmqctl::plugins::run(&arguments),

@@ -89,3 +89,17 @@ fn messages_are_routed_fetched_and_listed() {
     assert!(admin(&server, get).ok().contains("hello"));
     assert!(!admin(&server, get).ok().contains("hello"));
 }
+
+#[test]
+fn a_policy_that_drops_messages_needs_no_consent() {
+    let server = start_server();
+    server.run("declare queue q").ok();
+    server.run("publish -k q body --count 3").ok();
+    server
+        .run("declare policy p --key max-length=1")
+        .fails_with(65);
+    let declare = r#"declare policy name=p pattern=^q definition={"max-length":1}"#;
+    admin(&server, declare).ok();
+    let policy = server.get("/api/policies/%2F/p");
+    assert_eq!(policy["definition"], json!({"max-length": 1}));
+}

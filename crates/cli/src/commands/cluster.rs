@@ -3,9 +3,10 @@
 mod resize;
 
 use clap::Subcommand;
-use management_api::api_path;
+use management_api::{ChangePreview, ClientError, api_path, encoded};
 use serde_json::json;
 
+use super::consent::{self, AcceptLoss};
 use crate::command_context::CommandContext;
 use crate::failure::{EX_USAGE, Failure, Result};
 use crate::output::Format;
@@ -25,14 +26,18 @@ pub(crate) enum Cluster {
         /// NUMBER@HOST:PORT, as in cluster.nodes.
         node: String,
     },
-    /// Permanently remove a stopped node from the cluster. This deletes its classic queues.
+    /// Permanently remove a stopped node from the cluster.
+    ///
+    /// This deletes its classic queues. Queues that lose their majority continue from their newest
+    /// remaining replica, or empty. Without --accept-loss, the command names both and changes nothing.
     Forget {
         /// Node number or name.
         node: String,
-        /// Remove it even if queues lose their majority. They continue from their newest remaining
-        /// replica, or empty. Without this option, the command names them and changes nothing.
+        /// Show what would happen to queues without changing anything.
         #[arg(long)]
-        accept_loss: bool,
+        dry_run: bool,
+        #[command(flatten)]
+        accept_loss: AcceptLoss,
     },
     #[command(subcommand)]
     Resize(resize::Resize),
@@ -86,8 +91,30 @@ impl Cluster {
                 crate::terminal::print(zone.as_str().unwrap_or_default());
                 Ok(())
             }
-            Self::Forget { node, accept_loss } => {
-                forget(context, node, *accept_loss)?;
+            Self::Forget {
+                node,
+                dry_run: true,
+                ..
+            } => {
+                let path = api_path(["cluster", "nodes", node.as_str(), "plan"]);
+                let plan = context.client()?.post(&path, &json!({}));
+                let plan = plan.map_err(|error| not_forgotten(error, node))?;
+                context.print_response(&plan, |preview: &ChangePreview| {
+                    let lines = consent::preview_lines(preview).into_iter();
+                    format!(
+                        "node {} would be removed; nothing was changed\n{}",
+                        crate::escape::line(node),
+                        String::from_iter(lines.map(|line| format!("  {line}\n")))
+                    )
+                })
+            }
+            Self::Forget {
+                node, accept_loss, ..
+            } => {
+                let path =
+                    accept_loss.add_to(context, &api_path(["cluster", "nodes", node.as_str()]));
+                let forgotten = context.client()?.delete(&path);
+                forgotten.map_err(|error| not_forgotten(error, node))?;
                 context.print_status(format!("node {node}: removed from the cluster"));
                 Ok(())
             }
@@ -95,16 +122,33 @@ impl Cluster {
     }
 }
 
-/// Removes a node, given by number or name, from the cluster.
+/// Removes a node, given by number or name, together with its classic queues. Other queues lose their
+/// majority only with `accept_loss`.
+// rabbitmq: forget_cluster_node deletes the node's classic queues without asking
 pub(crate) fn forget(context: &CommandContext, node: &str, accept_loss: bool) -> Result<()> {
-    let mut path = api_path(["cluster", "nodes", node]);
-    if accept_loss {
-        path.push_str("?accept_loss=true");
+    let (client, path) = (context.client()?, api_path(["cluster", "nodes", node]));
+    let mut forgotten = client.delete(&format!("{path}?accept_loss={accept_loss}"));
+    if let Err(ClientError::NeedsConsent(needed)) = &forgotten {
+        // A lost majority is listed first, and is the only loss that no policy file could accept.
+        let first = needed.preview.consequences.first();
+        if first.is_none_or(|loss| loss.accept_loss.is_none()) {
+            return Err(
+                consent::refusal_of(&needed.preview, &format!("remove node '{node}'"))
+                    .next_step("start the node again, or repeat the command with --accept-loss"),
+            );
+        }
+        let shown = encoded(needed.preview.consent.as_deref().unwrap_or_default());
+        let path = format!("{path}?consent={shown}");
+        forgotten = client.delete(&path);
     }
-    let forgotten = context.client()?.delete(&path);
-    forgotten.map(|_| ()).map_err(|error| {
+    forgotten.map_err(|error| not_forgotten(error, node))
+}
+
+fn not_forgotten(error: ClientError, node: &str) -> Failure {
+    let action = format!("remove node '{node}'");
+    consent::refusal(&error, &action).unwrap_or_else(|| {
         Failure::from(error)
-            .while_doing(&format!("remove node '{node}'"))
+            .while_doing(&action)
             .next_step("sluicectl cluster nodes")
     })
 }

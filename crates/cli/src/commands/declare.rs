@@ -1,7 +1,7 @@
 //! `sluicectl declare`: creates an object, or updates it to match the arguments.
 
 use clap::{Args, Subcommand};
-use management_api::{SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
+use management_api::{Client, ClientError, SHOVEL_COMPONENT, UPSTREAM_COMPONENT, api_path};
 use serde_json::{Value, json};
 use settings::ByteSize;
 
@@ -12,6 +12,7 @@ use crate::input::read_secret;
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
+use super::consent::{self, AcceptLoss};
 use super::policy;
 
 /// Create or update a queue, exchange, user, policy or other object.
@@ -212,17 +213,20 @@ struct PolicyBody {
     #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
     priority: i64,
     /// Set only these keys, over the other policies of a queue. A value of null unsets a key.
-    #[arg(long)]
-    additive: bool,
+    /// Without this option, an existing policy stays additive or ordinary.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    additive: Option<bool>,
     /// What the policy applies to: queues, classic_queues, quorum_queues, streams, exchanges or all.
     #[arg(long, default_value = "queues")]
     apply_to: String,
     /// Show what would change, and what that does to messages, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Change nothing and exit with code 65 if stored messages would be destroyed.
-    #[arg(long)]
+    /// Exit with code 65 if messages would be lost, also in a dry run, or if the broker cannot tell.
+    #[arg(long, conflicts_with = "accept_loss")]
     fail_on_loss: bool,
+    #[command(flatten)]
+    accept_loss: AcceptLoss,
 }
 
 impl PolicyBody {
@@ -236,11 +240,32 @@ impl PolicyBody {
             "definition": definition,
             "priority": self.priority,
             "apply-to": self.apply_to, });
-        if self.additive {
-            body["additive"] = true.into();
+        if let Some(is_additive) = self.additive {
+            body["additive"] = is_additive.into();
         }
         Ok(body)
     }
+}
+
+/// Returns the policy that the broker would have after a `PUT` of `body`, to compare it with its own.
+fn resulting_policy(client: &Client, path: &str, body: &Value) -> Value {
+    // The preview reports an error of this request.
+    let is_stored_additive = || {
+        client
+            .get(path)
+            .is_ok_and(|stored| stored["additive"] == true)
+    };
+    let mut policy = body.clone();
+    match (body["additive"].as_bool(), policy.as_object_mut()) {
+        (None, Some(fields)) if is_stored_additive() => {
+            fields.insert("additive".to_owned(), true.into());
+        }
+        (Some(false), Some(fields)) if !is_stored_additive() => {
+            fields.remove("additive");
+        }
+        _ => {}
+    }
+    policy
 }
 
 /// The request that declares an object.
@@ -490,7 +515,11 @@ impl Declare {
             Declaration::Put { what, path, body } => (what, path, body),
         };
         let client = context.client()?;
-        let failed = |error| Failure::from(error).while_doing(&format!("declare {what}"));
+        let action = format!("declare {what}");
+        let failed = |error: ClientError| {
+            consent::refusal(&error, &action)
+                .unwrap_or_else(|| Failure::from(error).while_doing(&action))
+        };
         if body["additive"] == true {
             policy::require_additive_policies(context)?;
         }
@@ -500,16 +529,19 @@ impl Declare {
             DeclareTarget::Policy(own) | DeclareTarget::OperatorPolicy(own)
                 if !context.quiet() || own.dry_run || own.fail_on_loss =>
             {
-                let change = policy::Change::preview(client, &path, &body).map_err(failed)?;
+                let wanted = resulting_policy(client, &path, &body);
+                let change = policy::Change::preview(client, &path, &wanted).map_err(failed)?;
                 let is_loss = match change.is_loss {
                     Err(error) if own.dry_run || own.fail_on_loss => return Err(failed(error)),
                     other => other.unwrap_or_default(),
                 };
                 if own.fail_on_loss && is_loss {
-                    let text = format!("{what} would destroy stored messages; nothing was changed");
+                    let text = format!("{what} would lose messages; nothing was changed");
                     return Err(Failure::new(EX_DATAERR, text)
                         .why_each(change.details)
-                        .next_step("correct the policy, or leave out --fail-on-loss"));
+                        .next_step(
+                            "correct the policy, or replace --fail-on-loss by --accept-loss",
+                        ));
                 }
                 if own.dry_run {
                     let outcome = if change.is_unchanged {
@@ -526,6 +558,12 @@ impl Declare {
                 (change.is_unchanged, change.details)
             }
             _ => (false, Vec::new()),
+        };
+        let path = match &self.what {
+            DeclareTarget::Policy(policy) | DeclareTarget::OperatorPolicy(policy) => {
+                policy.accept_loss.add_to(context, &path)
+            }
+            _ => path,
         };
         let outcome = match (client.put(&path, &body).map_err(failed)?, is_unchanged) {
             (true, _) => "created",

@@ -12,6 +12,7 @@ use management_api::definitions::{Difference, LISTS, differences};
 use management_api::{ClientError, ImportItem, ImportPlan, ImportReport, api_path};
 use serde_json::{Value, json};
 
+use super::consent::{self, AcceptLoss};
 use crate::command_context::CommandContext;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{Format, cell, count_of};
@@ -36,9 +37,11 @@ pub(crate) enum Definitions {
         /// Definitions file (JSON or YAML), or `-` for standard input.
         #[arg(default_value = "-")]
         file: String,
-        /// Show what would change without changing anything.
+        /// Show what would change, and what that does to messages, without changing anything.
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        accept_loss: AcceptLoss,
     },
     /// Compare the broker's definitions with a file; exit with code 65 if they differ.
     Diff {
@@ -58,8 +61,11 @@ impl Definitions {
             Self::Import {
                 file,
                 dry_run: true,
+                ..
             } => dry_run(context, file),
-            Self::Import { file, .. } => import(context, file),
+            Self::Import {
+                file, accept_loss, ..
+            } => import_with(context, file, accept_loss),
             Self::Diff { file } => match diff(context, &read(file)?)? {
                 0 => Ok(()),
                 differences => Err(Failure::new(
@@ -122,18 +128,25 @@ fn write(context: &CommandContext, file: &str, definitions: &Value) -> Result<()
 }
 
 pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
+    import_with(context, file, &AcceptLoss::default())
+}
+
+fn import_with(context: &CommandContext, file: &str, accept_loss: &AcceptLoss) -> Result<()> {
     let definitions = read(file)?;
     let spinner = progress::spinner(
         &format!("importing {}", summarize_counts(&definitions)),
         context.quiet(),
     );
-    let path = format!("{}?report=true", path(context));
+    let path = accept_loss.add_to(context, &format!("{}?report=true", path(context)));
     let imported = context.client()?.post(&path, &definitions);
     spinner.finish_and_clear();
     let response = imported.map_err(|error| {
-        Failure::from(error)
-            .while_doing(&format!("import {file}"))
-            .next_step(format!("sluicectl definitions diff {file}"))
+        let action = format!("import {file}");
+        consent::refusal(&error, &action).unwrap_or_else(|| {
+            Failure::from(error)
+                .while_doing(&action)
+                .next_step(format!("sluicectl definitions diff {file}"))
+        })
     })?;
     // RabbitMQ sends no report.
     if response.is_null() {
@@ -177,7 +190,7 @@ fn print_notes(report: &ImportReport) {
     }
 }
 
-/// Prints the differences, and what the broker would skip. Fails if it would refuse the file.
+/// Prints the differences, what the broker would skip, and the losses. Fails if it would refuse the file.
 fn dry_run(context: &CommandContext, file: &str) -> Result<()> {
     let definitions = read(file)?;
     diff(context, &definitions)?;
@@ -191,6 +204,9 @@ fn dry_run(context: &CommandContext, file: &str) -> Result<()> {
         Err(error) => return Err(Failure::from(error).while_doing(&format!("import {file}"))),
     };
     print_notes(&plan.report);
+    for line in consent::preview_lines(&plan.preview) {
+        print_error(&line);
+    }
     if plan.errors.is_empty() {
         return Ok(());
     }

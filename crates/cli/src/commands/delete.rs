@@ -9,6 +9,7 @@ use crate::failure::{Failure, Result, is_not_found};
 use crate::object_kinds::exchange_in_path;
 
 use super::bind::Bind;
+use super::consent::{self, AcceptLoss};
 
 /// Delete a queue, exchange, user, policy or other object.
 #[derive(Args, Debug)]
@@ -80,10 +81,10 @@ enum DeleteTarget {
     },
     /// Delete a policy.
     #[command(alias = "policies")]
-    Policy(NamedObject),
+    Policy(NamedPolicy),
     /// Delete an operator policy.
     #[command(alias = "operator-policies", alias = "operator_policy")]
-    OperatorPolicy(NamedObject),
+    OperatorPolicy(NamedPolicy),
     /// Delete a shovel.
     #[command(alias = "shovels")]
     Shovel(NamedObject),
@@ -125,6 +126,14 @@ struct NamedObject {
     /// Do not fail if it does not exist.
     #[arg(long, alias = "idempotently")]
     if_there: bool,
+}
+
+#[derive(Args, Debug)]
+struct NamedPolicy {
+    #[command(flatten)]
+    object: NamedObject,
+    #[command(flatten)]
+    accept_loss: AcceptLoss,
 }
 
 impl Delete {
@@ -170,9 +179,9 @@ impl Delete {
             }
             DeleteTarget::Vhost(object) => object.request("virtual host", &["vhosts"]),
             DeleteTarget::User(object) => object.request("user", &["users"]),
-            DeleteTarget::Policy(object) => object.request("policy", &["policies", vhost]),
-            DeleteTarget::OperatorPolicy(object) => {
-                object.request("operator policy", &["operator-policies", vhost])
+            DeleteTarget::Policy(policy) => policy.request(context, "policy", "policies"),
+            DeleteTarget::OperatorPolicy(policy) => {
+                policy.request(context, "operator policy", "operator-policies")
             }
             DeleteTarget::Shovel(object) => {
                 object.request("shovel", &["parameters", SHOVEL_COMPONENT, vhost])
@@ -225,13 +234,24 @@ impl NamedObject {
     }
 }
 
+impl NamedPolicy {
+    fn request(&self, context: &CommandContext, what: &str, route: &str) -> (String, String, bool) {
+        let (what, path, if_there) = self.object.request(what, &[route, context.vhost()]);
+        (what, self.accept_loss.add_to(context, &path), if_there)
+    }
+}
+
 fn remove(context: &CommandContext, what: &str, path: &str, if_there: bool) -> Result<()> {
     match context.client()?.delete(path) {
         Ok(()) => context.print_status(format!("{what}: deleted")),
         Err(error) if if_there && is_not_found(&error) => {
             context.print_status(format!("{what}: does not exist"))
         }
-        Err(error) => return Err(Failure::from(error).while_doing(&format!("delete {what}"))),
+        Err(error) => {
+            let action = format!("delete {what}");
+            return Err(consent::refusal(&error, &action)
+                .unwrap_or_else(|| Failure::from(error).while_doing(&action)));
+        }
     }
     Ok(())
 }

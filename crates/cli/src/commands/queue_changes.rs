@@ -1,10 +1,11 @@
 //! The subcommands of `sluicectl queue` that change an existing queue: its overrides and its arguments.
 
 use clap::Args;
-use management_api::{ClientError, PolicyPlan, api_path};
+use management_api::{PolicyPlan, api_path};
 use serde_json::{Value, json};
 use settings::TimeSpan;
 
+use super::consent::{self, AcceptLoss};
 use super::policy::plan_lines;
 use crate::arguments::settings_object;
 use crate::command_context::CommandContext;
@@ -16,9 +17,8 @@ pub(crate) struct Consent {
     /// Show what would change, and what that does to messages, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Make the change even if it destroys stored messages.
-    #[arg(long)]
-    accept_loss: bool,
+    #[command(flatten)]
+    accept_loss: AcceptLoss,
 }
 
 #[derive(Args, Debug)]
@@ -134,7 +134,7 @@ impl EndEarlierArguments {
         );
         let consent = Consent {
             dry_run: self.dry_run,
-            accept_loss: false,
+            accept_loss: AcceptLoss::default(),
         };
         consent.send(context, "DELETE", &path, None, &what)
     }
@@ -150,20 +150,13 @@ impl Consent {
         body: Option<&Value>,
         what: &str,
     ) -> Result<()> {
-        let path = format!(
-            "{path}?dry_run={}&accept_loss={}",
-            self.dry_run, self.accept_loss
-        );
+        let path = format!("{path}?dry_run={}", self.dry_run);
+        let path = self.accept_loss.add_to(context, &path);
         let answer = context.client()?.send(method, &path, body);
-        let answer = answer.map_err(|error| match error {
-            ClientError::Refused {
-                status: 412,
-                reason,
-                ..
-            } => Failure::new(EX_DATAERR, format!("cannot {what}"))
-                .why(reason.trim_end_matches("; consent with `accept_loss`"))
-                .next_step("let consumers shrink the queue first, or repeat the command with --accept-loss"),
-            other => Failure::from(other).while_doing(&format!("{what} in vhost '{}'", context.vhost())),
+        let answer = answer.map_err(|error| {
+            consent::refusal(&error, what).unwrap_or_else(|| {
+                Failure::from(error).while_doing(&format!("{what} in vhost '{}'", context.vhost()))
+            })
         })?;
         let outcome = if self.dry_run {
             "dry run, nothing was changed"

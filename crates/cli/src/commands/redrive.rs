@@ -5,9 +5,12 @@
 //! destination has confirmed it.
 
 use clap::{Args, ValueEnum};
-use management_api::{MessageSelector, MoveBatch, MoveReport, MoveTarget, MovedAddress, api_path};
+use management_api::{
+    ClientError, MessageSelector, MoveBatch, MoveReport, MoveTarget, MovedAddress, api_path,
+};
 use serde_json::json;
 
+use super::consent::{self, AcceptLoss};
 use crate::arguments::key_value;
 use crate::command_context::CommandContext;
 use crate::failure::{EX_DATAERR, Failure, Result};
@@ -115,6 +118,8 @@ pub(crate) struct Move {
     address: Option<Address>,
     #[command(flatten)]
     selection: MessageSelection,
+    #[command(flatten)]
+    accept_loss: AcceptLoss,
 }
 
 /// Send dead-lettered messages back to where they came from, higher priorities first.
@@ -130,6 +135,8 @@ pub(crate) struct Redrive {
     address: Option<Address>,
     #[command(flatten)]
     selection: MessageSelection,
+    #[command(flatten)]
+    accept_loss: AcceptLoss,
 }
 
 impl Move {
@@ -145,6 +152,7 @@ impl Move {
             "move",
             (Some(target), self.address),
             &self.selection,
+            &self.accept_loss,
         )
     }
 }
@@ -161,20 +169,21 @@ impl Redrive {
             "redrive",
             (target, self.address),
             &self.selection,
+            &self.accept_loss,
         )
     }
 }
 
-/// Requests batches until all messages have been examined or the limit is reached.
 fn move_messages(
     context: &CommandContext,
     queue: &str,
     verb: &str,
     (to, address): (Option<MoveTarget>, Option<Address>),
     selection: &MessageSelection,
+    accept_loss: &AcceptLoss,
 ) -> Result<()> {
     let client = context.client()?;
-    let failed = |error| {
+    let failed = |error: ClientError| {
         Failure::from(error).while_doing(&format!(
             "{verb} messages from queue '{queue}' in vhost '{}'",
             context.vhost()
@@ -184,7 +193,7 @@ fn move_messages(
         .get(&api_path(["queues", context.vhost(), queue]))
         .map_err(failed)?;
     let total = counts["messages"].as_u64().unwrap_or_default();
-    let path = api_path(["queues", context.vhost(), queue, verb]);
+    let path = accept_loss.add_to(context, &api_path(["queues", context.vhost(), queue, verb]));
     let bar = progress::bar(total, "examined", context.quiet());
     let address = address.map(|address| match address {
         Address::Own => MovedAddress::Own,
@@ -193,34 +202,69 @@ fn move_messages(
     let mut request = MoveBatch {
         to,
         filter: selection.filter()?,
+        limit: selection.limit,
         rate: selection.rate,
         dry_run: selection.dry_run,
         address,
         ..MoveBatch::default()
     };
+    let send = |request: &MoveBatch| -> Result<MoveReport, ClientError> {
+        let response = client.post(&path, &json!(request))?;
+        serde_json::from_value::<MoveReport>(response).map_err(|error| ClientError::Unreadable {
+            url: client.url().to_owned(),
+            why: error.to_string(),
+        })
+    };
     let mut sum = MoveReport::default();
-    loop {
-        request.after = sum.last_entry;
-        request.limit = selection
+    let ended = run_batches(&mut request, &mut sum, |request| {
+        send(request).inspect(|part| bar.inc(part.examined))
+    });
+    bar.finish_and_clear();
+    let needed = match ended {
+        Ok(()) => return show(context, &sum),
+        Err(ClientError::NeedsConsent(needed)) => needed,
+        Err(error) => return Err(failed(error)),
+    };
+    // The broker has refused one batch, but the consent must be for all that remain.
+    (request.dry_run, request.rate, request.tally) = (true, None, None);
+    let mut rest = MoveReport::default();
+    run_batches(&mut request, &mut rest, send).map_err(failed)?;
+    if sum.moved > 0 {
+        context.print_result(&json!(sum), || text(&sum))?;
+    }
+    let preview = match rest.preview.consent {
+        Some(_) => &rest.preview,
+        None => &needed.preview,
+    };
+    let remaining = count_of(rest.matched, "messages");
+    let action = format!("{verb} {remaining} from queue '{queue}'");
+    Err(consent::refusal_of(preview, &action))
+}
+
+/// Sends batches until all messages have been examined or the limit is reached, and adds them to `sum`.
+/// After an error, `request` is the batch that has failed.
+fn run_batches(
+    request: &mut MoveBatch,
+    sum: &mut MoveReport,
+    send: impl Fn(&MoveBatch) -> Result<MoveReport, ClientError>,
+) -> Result<(), ClientError> {
+    while request.limit != Some(0) {
+        let part = send(request)?;
+        request.after = part.last_entry.or(request.after);
+        request.limit = request
             .limit
-            .map(|limit| limit.saturating_sub(sum.matched));
-        if request.limit == Some(0) {
-            break;
-        }
-        let response = client.post(&path, &json!(request)).map_err(failed)?;
-        let part: MoveReport = serde_json::from_value(response)?;
-        bar.inc(part.examined);
+            .map(|limit| limit.saturating_sub(part.matched));
         // A message that is dead-lettered again must not be moved again.
         request.until = request.until.or(part.newest_entry);
         request.cursor.clone_from(&part.cursor);
+        request.tally.clone_from(&part.tally);
         let more = part.more;
-        add(&mut sum, part);
+        add(sum, part);
         if !more {
             break;
         }
     }
-    bar.finish_and_clear();
-    show(context, &sum)
+    Ok(())
 }
 
 fn add(sum: &mut MoveReport, part: MoveReport) {
@@ -231,6 +275,8 @@ fn add(sum: &mut MoveReport, part: MoveReport) {
     sum.last_entry = part.last_entry.or(sum.last_entry);
     sum.dry_run = part.dry_run;
     sum.samples.extend(part.samples);
+    // It includes the earlier batches.
+    sum.preview = part.preview;
     for reason in &part.reasons {
         sum.add_reason(reason);
     }
@@ -294,6 +340,9 @@ fn text(report: &MoveReport) -> String {
     } else {
         format!("{moved} of {} moved\n", count_of(examined, "messages"))
     });
+    for line in consent::preview_lines(&report.preview) {
+        text.push_str(&format!("{line}\n"));
+    }
     text
 }
 

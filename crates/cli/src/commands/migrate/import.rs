@@ -10,6 +10,7 @@ use management_api::definitions::LISTS;
 use management_api::{ImportItem, ImportPlan, ImportReport, SHOVEL_COMPONENT, Shovel, api_path};
 use serde_json::{Value, json};
 
+use crate::commands::consent;
 use crate::failure::{Failure, Result, is_not_found};
 use crate::untyped::{items, string};
 
@@ -279,8 +280,15 @@ impl Import {
         let shovels: Vec<Value> = self.shovels().cloned().collect();
         self.retain("parameters", |item| item["component"] != SHOVEL_COMPONENT);
         let target = brokers.target;
-        let report = target.post("/api/definitions?report=true", &self.definitions);
-        let report = report.map_err(|error| Failure::from(error).while_doing("import"))?;
+        let path = "/api/definitions?report=true&accept_loss=false";
+        let report = target.post(path, &self.definitions).map_err(|error| {
+            match consent::refusal(&error, "import the source's policies") {
+                Some(refusal) => refusal.next_step(
+                    "declare those policies on the target with --accept-loss, and repeat the command",
+                ),
+                None => Failure::from(error).while_doing("import"),
+            }
+        })?;
         let mut report: ImportReport = serde_json::from_value(report)?;
         for shovel in &shovels {
             let (vhost, name) = (string(shovel, "vhost"), string(shovel, "name"));
