@@ -678,3 +678,26 @@ fn a_node_can_start_with_its_last_good_files() {
     fixture.write("p.yaml", "version: 3");
     assert_eq!(fixture.broker.run_second_broker().status.code(), Some(78));
 }
+
+#[test]
+fn a_file_without_a_version_needs_consent_to_a_loss_from_both_owners() {
+    let text = |max_length: u64| {
+        let policy =
+            json!({"name": "p", "pattern": "^orders$", "definition": {"max-length": max_length}});
+        json!({"vhosts": {"/": {"policies": [policy]}}}).to_string()
+    };
+    for is_read_by_broker in [true, false] {
+        let fixture = Fixture::start(&text(100), is_read_by_broker);
+        let channel = fixture.broker.channel();
+        channel.declare(&QueueSpec::quorum("orders"));
+        fixture.fill("orders", 10);
+        fixture.write("p.yaml", &text(1));
+        if is_read_by_broker {
+            fixture.expect_problem("files-await-consent", "drops 9 of 10");
+        } else {
+            let (_, refusal) = fixture.sluicectl(65, "policy apply p.yaml");
+            assert!(refusal.contains("drops 9 of 10"), "{refusal}");
+        }
+        assert_eq!(channel.ready("orders"), 10);
+    }
+}

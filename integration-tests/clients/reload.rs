@@ -213,6 +213,8 @@ fn reloads_under_load_apply_without_disturbing_clients() {
         let mut slowest = Duration::ZERO;
         for round in 1..=ROUNDS {
             let values = Values::for_round(round);
+            // A lower limit would wait for consent.
+            idle.purge(IDLE);
             let written = Instant::now();
             fixture.files.write_beside(POLICY_FILE, &values.policies());
             fixture.files.write(&values.settings());

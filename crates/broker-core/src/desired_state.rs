@@ -1,9 +1,8 @@
 //! What a set of policy files asks for, and the one change that makes the metadata so.
 //!
-//! A file of version 1 has policies and vhost defaults. Version 2 adds the objects of
-//! [`Definitions`], so [`DesiredState::plan`] is an import whose changes are simulated, filtered and
-//! put into one unit. Unlike an import it can remove objects (`prune`). [`DesiredState::check`] needs no
-//! broker.
+//! Besides policies and vhost defaults, files have the objects of [`Definitions`]. So
+//! [`DesiredState::plan`] is an import whose changes are simulated, filtered and put into one unit.
+//! Unlike an import it can remove objects (`prune`). [`DesiredState::check`] needs no broker.
 
 mod check;
 mod consent;
@@ -16,14 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::check::Violation;
 pub use self::consent::spent_consents;
 pub use self::plan::{FilePlan, HashPassword, ObjectChange};
 pub use self::references::references_in;
 use crate::consequences::Loss;
-use crate::definitions::Definitions;
+use crate::definitions::{Definitions, VhostDefinition};
 use crate::metadata::{BindingId, FileDefaults, FileObject, FileOwner, FilePolicy, Metadata};
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
@@ -36,11 +35,16 @@ pub struct DesiredState {
     pub policies: Vec<FilePolicy>,
     /// Defaults of virtual hosts.
     pub defaults: Vec<FileDefaults>,
-    /// `None` unless a file has `version: 2`.
-    pub objects: Option<DesiredObjects>,
+    /// Everything else.
+    #[serde(deserialize_with = "default_if_null")]
+    pub objects: DesiredObjects,
 }
 
-/// What the files of version 2 add. A cluster knows files by the hash of this JSON, so a new field must be
+fn default_if_null<'de, D: Deserializer<'de>>(source: D) -> Result<DesiredObjects, D::Error> {
+    Option::deserialize(source).map(Option::unwrap_or_default)
+}
+
+/// What files have besides policies. A cluster knows files by the hash of this JSON, so a new field must be
 /// left out while it has its default.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -79,21 +83,19 @@ impl fmt::Debug for Password {
 impl DesiredState {
     /// Returns whether the files define nothing.
     pub fn is_empty(&self) -> bool {
-        self.policies.is_empty() && self.defaults.is_empty() && self.objects.is_none()
+        self.named_objects().is_empty()
     }
 
     /// Returns whether the files create this vhost if it is missing.
     pub fn creates_vhost(&self, vhost: &VhostName) -> bool {
-        let vhosts = self.objects.iter().flat_map(|own| &own.definitions.vhosts);
-        vhosts.flatten().any(|own| *own.name == *vhost.as_str())
+        let mut vhosts = self.objects.definitions.vhosts.iter().flatten();
+        vhosts.any(|entry| *entry.name == *vhost.as_str())
     }
 
     /// Returns whether the files have a user who can log in with a password.
     pub fn has_login(&self) -> bool {
-        self.objects.as_ref().is_some_and(|own| {
-            let mut users = own.definitions.users.iter().flatten();
-            !own.passwords.is_empty() || users.any(|user| !user.password_hash.is_empty())
-        })
+        let mut users = self.objects.definitions.users.iter().flatten();
+        !self.objects.passwords.is_empty() || users.any(|user| !user.password_hash.is_empty())
     }
 
     /// Returns a value that changes with the objects that the files name or have created, and with those
@@ -155,12 +157,19 @@ impl DesiredState {
             named.insert(FileObject::Vhost(own.vhost.clone()));
             named.insert(FileObject::Defaults(own.vhost.clone()));
         }
-        if let Some(objects) = &self.objects {
-            add_named(&objects.definitions, &mut named);
-            named.extend(objects.external.iter().cloned());
-        }
+        add_named(&self.objects.definitions, &mut named);
+        named.extend(self.objects.external.iter().cloned());
         named
     }
+}
+
+/// Returns whether the entry of a vhost sets none of its fields and limits.
+pub fn has_only_name(vhost: &VhostDefinition) -> bool {
+    *vhost
+        == VhostDefinition {
+            name: vhost.name.clone(),
+            ..VhostDefinition::default()
+        }
 }
 
 fn add_named(definitions: &Definitions, named: &mut BTreeSet<FileObject>) {

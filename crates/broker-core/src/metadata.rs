@@ -170,8 +170,6 @@ pub struct Metadata {
     features: BTreeSet<Feature>,
     epochs: epochs::Epochs,
     files: file_objects::FileRecords,
-    /// See [`Metadata::is_newly_upgraded`].
-    is_newly_upgraded: bool,
     default_dead_letter_queues: BTreeSet<QueueId>,
     /// The end times of pauses, so that finding the due ones takes no pass over all queues.
     pause_ends: BTreeMap<QueueId, u64>,

@@ -23,25 +23,13 @@ pub fn consent_parameter(id: &str) -> String {
     format!("{FILE_REVISIONS_PREFIX}consent.{id}")
 }
 
-/// Returns the name of the global parameter that exists while a change of the broker's own files needs
-/// consent whatever their version: the last ones had version 2, or an upgrade has added files.
-pub fn version_2_parameter() -> String {
-    format!("{FILE_REVISIONS_PREFIX}version_2")
-}
-
-/// Returns whether the [`version_2_parameter`] exists.
-pub fn has_version_2_files(metadata: &Metadata) -> bool {
-    let name = version_2_parameter();
-    metadata.global_parameters().any(|(own, _)| own == name)
-}
-
 /// A plan for policy files.
 pub struct PlannedFiles {
     /// The change, and the objects that it affects.
     pub plan: FilePlan,
     /// What it does to messages, with the losses first, and the warnings about the result.
     pub consequences: Vec<Consequence>,
-    /// The losses that need consent. Files of version 1 need none, unless they replace version 2.
+    /// The losses that need consent.
     pub unaccepted: BTreeSet<Loss>,
     /// The queues and delay stores whose deletion is no loss, because they were empty.
     empty_queues: Vec<QueueId>,
@@ -79,8 +67,6 @@ impl PlannedFiles {
             }
             found = current_consequences(broker, &before, &plan.after);
         }
-        let needs_consent =
-            state.objects.is_some() || (owner == FileOwner::Broker && has_version_2_files(&before));
         let (accepted, mut warnings) = state.valid_consents(&before, owner);
         let named = state.named_objects();
         let named = HashSet::<_>::from_iter(named.iter().map(ImportedObject::of_file_object));
@@ -97,9 +83,7 @@ impl PlannedFiles {
                 .iter()
                 .filter_map(|own| deleted_empty_queue(own, &before))
                 .collect(),
-            unaccepted: losses
-                .filter(|loss| needs_consent && !accepted.contains(loss))
-                .collect(),
+            unaccepted: losses.filter(|loss| !accepted.contains(loss)).collect(),
             consequences: render::consequences(&found, &warnings, &accepted),
             plan,
         })

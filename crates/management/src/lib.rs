@@ -42,9 +42,7 @@ mod state;
 mod statistics;
 
 pub use audit_file::{AuditFile, AuditFileOptions};
-pub use file_changes::{
-    FilesError, PlannedFiles, consent_parameter, has_version_2_files, version_2_parameter,
-};
+pub use file_changes::{FilesError, PlannedFiles, consent_parameter};
 pub use options::reload::{
     FileAgreement, FileDifferences, POLICIES_SUPERSEDED, ReloadHandle, ReloadRequests,
     SupersededFiles, reload_channel,

@@ -2,7 +2,7 @@
 //!
 //! SIGHUP and the HTTP API call [`Reloader::reload_all`]. [`Reloader::poll`] runs periodically and
 //! reloads the files that have changed. Each of the three kinds is validated as a whole, and is
-//! applied either completely or not at all, except that policies wait for their virtual host. In a
+//! applied either completely or not at all. In a
 //! cluster, `revisions` decides whether files may be applied.
 //!
 //! A *live* setting is one that can change at run time (see [`live_keys`]). Those that concern
@@ -18,9 +18,9 @@ mod consent;
 mod debounce;
 mod fingerprints;
 mod live_keys;
-mod missing_vhosts;
 mod policies;
 mod policy_memory;
+mod policy_revision;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

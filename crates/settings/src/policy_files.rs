@@ -1,8 +1,8 @@
 //! Reads YAML policy files into a validated [`DesiredState`], or reports every error with its position.
 //!
-//! Files are validated as a whole and without a broker. Version 1 has policies and vhost defaults
-//! (`policies`). Version 2 adds users, topology and links (`objects`), which must refer only to each
-//! other. Sizes and durations may have units. The entry point is [`load_policies`].
+//! Files are validated as a whole and without a broker. They have policies and vhost defaults
+//! (`policies`), and users, topology and links (`objects`). With `version: 2`, a duration needs its unit,
+//! and objects must refer only to each other. The entry point is [`load_policies`].
 
 mod export;
 mod objects;
@@ -12,6 +12,7 @@ mod secrets;
 
 use std::path::{Path, PathBuf};
 
+use broker_core::VhostName;
 use broker_core::desired_state::DesiredState;
 use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
@@ -43,6 +44,9 @@ pub struct PolicyFiles {
     pub state: DesiredState,
     /// What is valid, but probably a mistake.
     pub warnings: Vec<Diagnostic>,
+    /// The vhosts that the files with `version: 2` name, in order, or `None` without such a file. Only
+    /// the revision by which a cluster knows the files depends on this.
+    pub versioned_vhosts: Option<Vec<VhostName>>,
     password_sources: Vec<PasswordSource>,
 }
 

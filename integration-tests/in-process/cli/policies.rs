@@ -1,6 +1,9 @@
 //! Policy files from the command line.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+use std::sync::mpsc;
 
 use crate::support::TestServer;
 
@@ -73,28 +76,103 @@ fn a_file_is_planned_applied_and_found_in_force() {
 }
 
 #[test]
-fn prune_deletes_unlisted_policies_only_within_the_files_scope() {
+fn prune_deletes_only_the_policies_that_the_file_has_created() {
     let server = TestServer::start();
-    fs::write(server.dir().join("p.yaml"), FILE).expect("written");
-    server.run("declare vhost other").ok();
-    for vhost in ["/", "other"] {
-        let words = ["declare", "policy", "old", "--vhost", vhost];
-        let rest = ["--pattern", "x", "--definition", r#"{"expires":1000}"#];
-        server.run_words(&[&words[..], &rest[..]].concat()).ok();
-    }
+    let file = server.dir().join("p.yaml");
+    fs::write(&file, FILE).expect("written");
+    server
+        .run("declare policy other --pattern x --key max-length=1")
+        .ok();
+    server.run("policy apply p.yaml").ok();
+    fs::write(&file, FILE.replace("name: limit", "name: bound")).expect("written");
     server.run("policy apply p.yaml").ok();
     let drift = server.run("policy drift p.yaml");
-    assert_eq!(
-        drift.out.lines().next(),
-        Some("- policy old in vhost /"),
+    assert!(
+        drift.out.starts_with("! policy limit in vhost /"),
         "{drift:?}"
     );
-    let printed = drift.fails_with(65);
-    assert!(printed.contains("policy apply p.yaml --prune"), "{printed}");
+    drift.fails_with(65);
     server.run("policy apply p.yaml --prune").ok();
     server.run("policy drift p.yaml").ok();
-    let left = server.run("list policies -o csv --columns vhost,name").ok();
-    assert_eq!(left, "vhost,name\n/,limit\nother,old\n");
+    let left = server.run("list policies -o csv --columns name").ok();
+    let mut names = Vec::from_iter(left.lines().skip(1));
+    names.sort_unstable();
+    assert_eq!(names, ["bound", "other"]);
+}
+
+/// Answers as RabbitMQ answers a policymaker who has the policy `old`. Returns its URL, and the requests
+/// that change something.
+fn mock_rabbitmq() -> (String, mpsc::Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!(
+        "http://team:secret@{}",
+        listener.local_addr().expect("an address")
+    );
+    let (changes, received) = mpsc::channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            let mut reader = BufReader::new(&stream);
+            let lines = reader.by_ref().lines().map_while(Result::ok);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            let length = head.iter().find_map(|line| {
+                line.to_lowercase()
+                    .strip_prefix("content-length: ")?
+                    .parse::<usize>()
+                    .ok()
+            });
+            reader
+                .read_exact(&mut vec![0; length.unwrap_or(0)])
+                .expect("a body");
+            let request = head[0].trim_end_matches(" HTTP/1.1");
+            let (status, body) = match request {
+                "GET /api/policies" => (
+                    200,
+                    r#"[{"vhost":"/","name":"old","pattern":"","definition":{}}]"#,
+                ),
+                "GET /api/operator-policies" => (200, "[]"),
+                _ if request.starts_with("GET") => (404, "{}"),
+                _ if request.contains(" /api/policies/") => {
+                    changes.send(request.to_owned()).expect("the test waits");
+                    (200, "{}")
+                }
+                _ => (401, "{}"),
+            };
+            let length = body.len();
+            let answer = format!(
+                "HTTP/1.1 {status} X\r\ncontent-type: application/json\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+            );
+            (&stream).write_all(answer.as_bytes()).expect("sent");
+        }
+    });
+    (url, received)
+}
+
+#[test]
+fn a_policymaker_applies_policies_to_rabbitmq_with_and_without_a_version() {
+    let server = TestServer::start();
+    let (url, changes) = mock_rabbitmq();
+    let apply = |text: &str| {
+        fs::write(server.dir().join("p.yaml"), text).expect("written");
+        let mut command = server.command();
+        command.args(["--url", &url, "policy", "apply", "p.yaml", "--prune"]);
+        crate::support::RunOutput::of(command.output().expect("the program"))
+    };
+    let (policies, _) = FILE
+        .split_once("    operator_policies")
+        .expect("both kinds");
+    for version in ["", "version: 2\n"] {
+        apply(&format!("{version}{policies}")).ok();
+        assert_eq!(
+            Vec::from_iter(changes.try_iter()),
+            [
+                "PUT /api/policies/%2F/limit",
+                "DELETE /api/policies/%2F/old"
+            ]
+        );
+    }
+    let refusal = apply(&format!("{policies}    queues: [{{name: q}}]\n")).fails_with(65);
+    assert!(refusal.contains("more than policies"), "{refusal}");
+    assert_eq!(changes.try_iter().count(), 0);
 }
 
 #[test]

@@ -30,23 +30,27 @@ pub struct Violation {
     pub keys: Vec<String>,
     /// What is wrong, and what to do.
     pub reason: String,
+    /// Whether it leaves the files valid: a reference that need not be defined in them.
+    pub is_warning: bool,
 }
 
-struct Checker {
+struct Checker<'a> {
+    /// Selects the objects for which an undefined reference is an error.
+    needs_definitions: &'a dyn Fn(&ImportedObject) -> bool,
     /// An empty broker that has applied the objects.
     metadata: Metadata,
     violations: Vec<Violation>,
+    warnings: Vec<Violation>,
 }
 
 impl DesiredState {
-    /// Returns what is wrong with the objects, and with the references of the policies and defaults that
-    /// `is_strict` selects. The policies themselves have been validated one by one.
-    pub fn check(&self, is_strict: impl Fn(&ImportedObject) -> bool) -> Vec<Violation> {
-        let Some(objects) = &self.objects else {
-            return Vec::new();
-        };
+    /// Returns what is wrong with the objects. An undefined reference is an error in those that
+    /// `needs_definitions` selects, and a warning in the others. The policies themselves have been
+    /// validated one by one.
+    pub fn check(&self, needs_definitions: impl Fn(&ImportedObject) -> bool) -> Vec<Violation> {
+        let objects = &self.objects;
         let definitions = &objects.definitions;
-        let mut checker = Checker::importing(&self.with_stand_ins());
+        let mut checker = Checker::importing(&self.with_stand_ins(), &needs_definitions);
         // A refused object would also be missing for all that refer to it.
         if !checker.violations.is_empty() {
             return checker.violations;
@@ -55,7 +59,7 @@ impl DesiredState {
         let external = BTreeSet::from_iter(&objects.external);
         let mut refer = |object: FileObject, section: Option<&str>, prefix, map: &PolicyValue| {
             let name = ImportedObject::of_file_object(&object);
-            if let Some(vhost) = object.vhost().filter(|_| is_strict(&name)) {
+            if let Some(vhost) = object.vhost() {
                 let mut named = references_in(vhost, prefix, map);
                 named.retain(|(_, own)| !external.contains(own));
                 checker.references(&name, section, named);
@@ -98,6 +102,7 @@ impl DesiredState {
                 );
             }
         }
+        checker.violations.extend(checker.warnings);
         checker.violations
     }
 
@@ -119,7 +124,7 @@ impl DesiredState {
         for own in all {
             (own.metadata.default_queue_type).get_or_insert_with(|| default_type.name().into());
         }
-        let mut checker = Checker::importing(&definitions);
+        let mut checker = Checker::importing(&definitions, &|_| false);
         let policies = MetadataChange::ReplaceFilePolicies {
             policies: self.policies.clone(),
             defaults: self.defaults.clone(),
@@ -128,12 +133,16 @@ impl DesiredState {
         if let Some(violation) = checker.violations.pop() {
             return Err(violation);
         }
-        // Nothing is known of an external object, nor of one that files of version 1 refer to.
-        let external = self.objects.iter().flat_map(|own| &own.external);
+        // Nothing is known of an external object, nor of an undefined exchange.
+        let external = self.objects.external.iter();
         let external = Vec::from_iter(external.map(ImportedObject::of_file_object));
-        let is_known = |object: &ImportedObject| {
-            !external.contains(object) && (self.objects.is_some() || object.kind != "exchange")
+        let is_undefined = |object: &ImportedObject| {
+            let vhost = object.vhost.as_ref().filter(|_| object.kind == "exchange");
+            let vhost = vhost.and_then(|name| checker.metadata.vhost(name).ok());
+            vhost.is_some_and(|vhost| vhost.exchange(&object.name).is_none())
         };
+        let is_known =
+            |object: &ImportedObject| !external.contains(object) && !is_undefined(object);
         let mut found = consequences::warnings(&checker.metadata);
         found.retain(|own| is_known(&own.object) && own.example.as_ref().is_none_or(is_known));
         Ok(found)
@@ -141,9 +150,7 @@ impl DesiredState {
 
     /// Returns the definitions, with a plain exchange or queue in the place of each external one.
     fn with_stand_ins(&self) -> Definitions {
-        let Some(objects) = &self.objects else {
-            return Definitions::default();
-        };
+        let objects = &self.objects;
         let mut all = objects.definitions.clone();
         for object in objects.external.iter().cloned() {
             match object {
@@ -178,9 +185,14 @@ impl DesiredState {
     }
 }
 
-impl Checker {
-    fn importing(definitions: &Definitions) -> Self {
+impl<'a> Checker<'a> {
+    fn importing(
+        definitions: &Definitions,
+        needs_definitions: &'a dyn Fn(&ImportedObject) -> bool,
+    ) -> Self {
         let mut checker = Self {
+            needs_definitions,
+            warnings: Vec::new(),
             metadata: Metadata::with_all_features(),
             violations: Vec::new(),
         };
@@ -210,27 +222,63 @@ impl Checker {
             object,
             keys,
             reason,
+            is_warning: false,
         });
     }
 
-    fn refused(&mut self, object: Option<ImportedObject>, refusal: &Refusal) {
-        let reason = match refusal {
-            Refusal::ExchangeNotFound { exchange, vhost } => {
-                self.missing_exchange(vhost, exchange.as_str())
-            }
-            Refusal::QueueNotFound { queue, vhost } => self.missing_queue(vhost, queue.as_str()),
-            Refusal::VhostOrUserNotFound { user, .. } => Some(undeclared(
-                "user",
-                user.as_str(),
-                self.metadata.users().map(|(name, _)| name.as_str()),
-            )),
-            other => Some(other.to_string()),
+    /// Adds the undefined reference that `describe` finds, if there is room for it.
+    fn add_reference(
+        &mut self,
+        object: Option<ImportedObject>,
+        keys: Vec<String>,
+        describe: impl FnOnce(&Self) -> Option<String>,
+    ) {
+        let is_warning = object
+            .as_ref()
+            .is_some_and(|it| !(self.needs_definitions)(it));
+        let count = if is_warning {
+            self.warnings.len()
+        } else {
+            self.violations.len()
         };
-        self.add(
-            object,
-            Vec::new(),
-            reason.unwrap_or_else(|| refusal.to_string()),
-        );
+        if count < VIOLATIONS_MAX
+            && let Some(reason) = describe(self)
+        {
+            let list = if is_warning {
+                &mut self.warnings
+            } else {
+                &mut self.violations
+            };
+            list.push(Violation {
+                object,
+                keys,
+                reason,
+                is_warning,
+            });
+        }
+    }
+
+    fn refused(&mut self, object: Option<ImportedObject>, refusal: &Refusal) {
+        let or_refusal = |reason: Option<String>| reason.or_else(|| Some(refusal.to_string()));
+        match refusal {
+            Refusal::ExchangeNotFound { exchange, vhost } => {
+                self.add_reference(object, Vec::new(), |checker| {
+                    or_refusal(checker.missing_exchange(vhost, exchange.as_str()))
+                });
+            }
+            Refusal::QueueNotFound { queue, vhost } => {
+                self.add_reference(object, Vec::new(), |checker| {
+                    or_refusal(checker.missing_queue(vhost, queue.as_str()))
+                });
+            }
+            Refusal::VhostOrUserNotFound { user, .. } => {
+                self.add_reference(object, Vec::new(), |checker| {
+                    let users = checker.metadata.users().map(|(name, _)| name.as_str());
+                    Some(undeclared("user", user.as_str(), users))
+                });
+            }
+            other => self.add(object, Vec::new(), other.to_string()),
+        }
     }
 
     fn skipped(&mut self, report: ImportReport) {
@@ -265,17 +313,19 @@ impl Checker {
         named: Vec<(String, FileObject)>,
     ) {
         for (key, target) in named {
-            let reason = match &target {
-                _ if self.violations.len() >= VIOLATIONS_MAX => return,
-                FileObject::Exchange(vhost, name) => self.missing_exchange(vhost, name.as_str()),
-                FileObject::Queue(vhost, name) => self.missing_queue(vhost, name.as_str()),
-                FileObject::Link(vhost, _, name) => self.missing_upstream(vhost, name),
-                _ => None,
-            };
-            if let Some(reason) = reason {
-                let keys = section.map(str::to_owned).into_iter().chain([key]);
-                self.add(Some(object.clone()), keys.collect(), reason);
-            }
+            let keys = section.map(str::to_owned).into_iter().chain([key]);
+            self.add_reference(
+                Some(object.clone()),
+                keys.collect(),
+                |checker| match &target {
+                    FileObject::Exchange(vhost, name) => {
+                        checker.missing_exchange(vhost, name.as_str())
+                    }
+                    FileObject::Queue(vhost, name) => checker.missing_queue(vhost, name.as_str()),
+                    FileObject::Link(vhost, _, name) => checker.missing_upstream(vhost, name),
+                    _ => None,
+                },
+            );
         }
     }
 

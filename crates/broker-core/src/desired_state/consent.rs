@@ -46,7 +46,7 @@ pub fn spent_consents(metadata: &Metadata) -> BTreeSet<(String, String)> {
 
 impl DesiredState {
     fn consents(&self) -> impl Iterator<Item = &Loss> {
-        self.objects.iter().flat_map(|own| &own.accepted_losses)
+        self.objects.accepted_losses.iter()
     }
 
     /// Returns the entries that still permit a loss, and a warning for each of the others.

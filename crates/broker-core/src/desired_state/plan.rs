@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{DesiredState, displaced, entries, prune};
+use super::{DesiredState, displaced, entries, has_only_name, prune};
 use crate::definitions::{
     Definitions, ImportError, ImportNote, ImportProgress, ImportedObject, ParameterDefinition,
     PolicyDefinition, UserDefinition, VhostDefinition,
@@ -127,14 +127,10 @@ impl DesiredState {
             }
             planner.add(change)?;
         }
-        if self.objects.is_some() {
-            planner
-                .kept
-                .extend(displaced::notes(&self.policies, &planner.after));
-            planner
-                .kept
-                .extend(displaced::additive_notes(self, &planner.after));
-        }
+        let notes = displaced::notes(&self.policies, &planner.after);
+        planner.kept.extend(notes);
+        let notes = displaced::additive_notes(self, &planner.after);
+        planner.kept.extend(notes);
         if let Some(change) = self.record_spent_consents((metadata, &planner.after), owner) {
             planner.add(change)?;
         }
@@ -147,9 +143,7 @@ impl DesiredState {
 
     /// Gives the existing queues that ask for it the arguments of the files.
     fn change_arguments(&self, planner: &mut Planner) -> Result<(), Box<ImportError>> {
-        let Some(objects) = &self.objects else {
-            return Ok(());
-        };
+        let objects = &self.objects;
         let changeable = BTreeSet::from_iter(&objects.changeable_queues);
         for queue in objects.definitions.queues.iter().flatten() {
             let Some(vhost) = &queue.vhost else { continue };
@@ -173,7 +167,7 @@ impl DesiredState {
         definitions: &mut Definitions,
         metadata: &Metadata,
     ) -> Vec<ImportNote> {
-        let external = self.objects.iter().flat_map(|own| &own.external);
+        let external = self.objects.external.iter();
         let missing = BTreeSet::from_iter(external.filter(|own| !metadata.has_object(own)));
         let mut waiting = Vec::new();
         if let Some(bindings) = definitions
@@ -215,16 +209,19 @@ impl DesiredState {
         metadata: &Metadata,
         owner: FileOwner,
     ) -> Vec<FileObject> {
-        let Some(objects) = self.objects.as_ref().filter(|own| own.adopt) else {
+        let objects = &self.objects;
+        if !objects.adopt {
             return Vec::new();
-        };
+        }
+        // A vhost that is named only for the sake of its policies is somebody else's.
+        let defined_vhosts = self.vhosts_with_objects(named);
         let users = objects.definitions.users.iter().flatten();
         let references = users.filter(|own| own.tags.is_none());
         let references = references.map(|own| FileObject::User(UserName::new(&own.name)));
         let references = BTreeSet::from_iter(references.chain(objects.external.iter().cloned()));
         let is_adopted = |object: &&FileObject| {
             let is_defined = match object {
-                FileObject::Vhost(name) => self.creates_vhost(name),
+                FileObject::Vhost(name) => defined_vhosts.contains(name),
                 FileObject::Exchange(_, name) => !is_standard_exchange(name.as_str()),
                 _ => true,
             };
@@ -235,6 +232,19 @@ impl DesiredState {
                 && metadata.owner_of(object).is_none()
         };
         Vec::from_iter(named.iter().filter(is_adopted).cloned())
+    }
+
+    /// Returns the vhosts for which the files have more than policies and defaults.
+    fn vhosts_with_objects(&self, named: &BTreeSet<FileObject>) -> BTreeSet<VhostName> {
+        let contents = named.iter().filter(|object| {
+            use FileObject as O;
+            !matches!(object, O::Vhost(_) | O::Policy(..) | O::Defaults(_))
+        });
+        let described = self.objects.definitions.vhosts.iter().flatten();
+        let described = described.filter(|vhost| !has_only_name(vhost));
+        let described = described.map(|vhost| VhostName::new(&vhost.name));
+        let filled = contents.filter_map(|object| object.vhost().cloned());
+        filled.chain(described).collect()
     }
 
     fn add_policies(
@@ -276,16 +286,13 @@ impl DesiredState {
         owner: FileOwner,
         hash: HashPassword,
     ) -> Definitions {
-        let mut definitions = Definitions::default();
-        if let Some(objects) = &self.objects {
-            definitions = objects.definitions.clone();
-            for user in definitions.users.iter_mut().flatten() {
-                let password = objects.passwords.get(&*user.name).map(|own| own.0.as_str());
-                complete_user(user, password, metadata, hash);
-            }
-            for vhost in definitions.vhosts.iter_mut().flatten() {
-                complete_vhost(vhost, metadata);
-            }
+        let mut definitions = self.objects.definitions.clone();
+        for user in definitions.users.iter_mut().flatten() {
+            let password = self.objects.passwords.get(&*user.name);
+            complete_user(user, password.map(|text| text.0.as_str()), metadata, hash);
+        }
+        if let Some(vhosts) = &mut definitions.vhosts {
+            vhosts.retain_mut(|vhost| complete_vhost(vhost, metadata, owner));
         }
         for own in self.policies.iter().filter(|_| owner == FileOwner::Client) {
             let (vhost, form) = (Some(own.vhost.clone()), own.policy.clone());
@@ -343,15 +350,19 @@ fn complete_user(
     add_stored_limits(&mut user.limits, metadata.user_limits(&name));
 }
 
-/// A field that is left out goes back to its default only in a vhost that files have created.
-fn complete_vhost(vhost: &mut VhostDefinition, metadata: &Metadata) {
+/// Returns whether a vhost has to be set. A field that is left out goes back to its default only in a
+/// vhost that these files have created.
+fn complete_vhost(vhost: &mut VhostDefinition, metadata: &Metadata, owner: FileOwner) -> bool {
     let name = VhostName::new(&vhost.name);
     let Ok(stored) = metadata.vhost(&name) else {
-        return;
+        return true;
     };
     add_stored_limits(&mut vhost.limits, Some(stored.limits()));
-    if metadata.owner_of(&FileObject::Vhost(name)).is_some() {
-        return;
+    if metadata.owner_of(&FileObject::Vhost(name)) == Some(owner) {
+        return true;
+    }
+    if has_only_name(vhost) {
+        return false;
     }
     let (fields, record) = (&mut vhost.metadata, stored.record());
     fields
@@ -363,6 +374,7 @@ fn complete_vhost(vhost: &mut VhostDefinition, metadata: &Metadata) {
         .get_or_insert(record.protected_from_deletion);
     let kind = record.default_queue_type.map(|kind| kind.name().into());
     fields.default_queue_type = fields.default_queue_type.take().or(kind);
+    true
 }
 
 fn words(words: &[Box<str>]) -> PolicyValue {
@@ -399,8 +411,6 @@ impl Planner {
         let adopted_count = adopted.len();
         let change = match (&self.changes[..], adopted_count) {
             ([], 0) => None,
-            // Unlike `ApplyFiles`, this needs no feature flag.
-            ([MetadataChange::ReplaceFilePolicies { .. }], 0) => self.changes.pop(),
             _ => Some(MetadataChange::ApplyFiles(FileChanges {
                 sequence: before.file_sequence(),
                 deletion_round: None,
@@ -410,10 +420,13 @@ impl Planner {
                 adopted,
             })),
         };
+        let mut policies = before.policy_plan(&self.after, &self.events);
+        // The order is the same for both owners.
+        (policies.policies).sort_by_key(|policy| (policy.vhost.clone(), policy.scope));
         FilePlan {
             change,
             objects,
-            policies: before.policy_plan(&self.after, &self.events),
+            policies,
             kept: self.kept,
             waiting: Vec::new(),
             adopted: adopted_count,

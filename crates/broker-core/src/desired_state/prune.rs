@@ -23,16 +23,9 @@ impl DesiredState {
         let named = self.named_objects();
         let owned = metadata
             .file_objects(FileOwner::Broker)
-            .filter(|_| self.prunes());
+            .filter(|_| self.objects.prune);
         let mut all = read_only_objects(metadata).chain(owned.cloned());
         all.any(|object| !named.contains(&object))
-    }
-
-    /// Returns whether the broker has file policies or defaults in a vhost that these files do not name.
-    pub fn omits_vhost_with_policies(&self, metadata: &Metadata) -> bool {
-        let named = self.named_objects();
-        let mut vhosts = read_only_objects(metadata).filter_map(|object| object.vhost().cloned());
-        vhosts.any(|vhost| !named.contains(&FileObject::Vhost(vhost)))
     }
 
     /// Returns whose files these probably are: the broker's, if those define anything in their vhosts.
@@ -43,27 +36,20 @@ impl DesiredState {
         let is_shared = |object: FileObject| {
             named.contains(&object.vhost().cloned().map_or(object, FileObject::Vhost))
         };
-        if self.objects.is_none() || all.any(is_shared) {
+        if all.any(is_shared) {
             FileOwner::Broker
         } else {
             FileOwner::Client
         }
     }
 
-    fn prunes(&self) -> bool {
-        self.objects.as_ref().is_some_and(|own| own.prune)
-    }
-
     /// Several clients may apply files of their own, so each prunes only in the vhosts that it names, and
     /// users only if it has a list of them.
     fn covers(&self, object: &FileObject, named: &BTreeSet<FileObject>, owner: FileOwner) -> bool {
-        let Some(objects) = &self.objects else {
-            return false;
-        };
         owner == FileOwner::Broker
             || match object.vhost() {
                 Some(vhost) => named.contains(&FileObject::Vhost(vhost.clone())),
-                None => objects.definitions.users.is_some(),
+                None => self.objects.definitions.users.is_some(),
             }
     }
 }
@@ -105,7 +91,7 @@ pub(super) fn remove_unnamed(
     let owned = owned.filter(|object| state.covers(object, named, owner));
     let all = links
         .map(|link| (link, true))
-        .chain(owned.map(|object| (object.clone(), state.prunes())));
+        .chain(owned.map(|object| (object.clone(), state.objects.prune)));
     for (object, is_pruned) in Vec::from_iter(all.filter(|(object, _)| !named.contains(object))) {
         let Some(change) = removal(&object, &planner.after) else {
             continue;

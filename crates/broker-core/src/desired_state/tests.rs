@@ -63,13 +63,7 @@ fn apply(metadata: &mut Metadata, state: &DesiredState) {
 
 fn by_client(metadata: &mut Metadata, definitions: Value) {
     let state = files(definitions, &[]);
-    for change in state
-        .objects
-        .unwrap()
-        .definitions
-        .changes(metadata)
-        .unwrap()
-    {
+    for change in state.objects.definitions.changes(metadata).unwrap() {
         metadata.apply(&change).unwrap();
     }
 }
@@ -123,7 +117,7 @@ fn what_a_client_has_bound_is_kept_and_reported() {
         json!({"bindings": [{"source": "x", "destination": "r", "destination_type": "queue"}]}),
     );
     let mut nothing = files(json!({}), &[]);
-    nothing.objects.as_mut().unwrap().definitions.vhosts = None;
+    nothing.objects.definitions.vhosts = None;
     let kept = Vec::from_iter(
         plan(&metadata, &nothing)
             .kept
@@ -149,7 +143,7 @@ fn without_pruning_and_with_other_arguments_a_queue_is_only_reported() {
         json!({"queues": [{"name": "q", "arguments": {"x-queue-type": "quorum"}}]}),
         &[],
     );
-    state.objects.as_mut().unwrap().prune = false;
+    state.objects.prune = false;
     let found = plan(&metadata, &state);
     assert_eq!(found.change, None);
     assert_eq!(
@@ -208,7 +202,7 @@ fn a_changed_password_is_listed_without_its_value_and_a_missing_one_is_kept() {
     let with_password = |password: Option<&str>| {
         let mut state = files(json!({"users": [{"name": "u", "tags": []}]}), &[]);
         let passwords = password.map(|own| (UserName::new("u"), Password(own.to_owned())));
-        state.objects.as_mut().unwrap().passwords.extend(passwords);
+        state.objects.passwords.extend(passwords);
         state
     };
     apply(&mut metadata, &with_password(Some("first")));
@@ -224,7 +218,7 @@ fn a_changed_password_is_listed_without_its_value_and_a_missing_one_is_kept() {
 }
 
 fn with(mut state: DesiredState, change: impl FnOnce(&mut DesiredObjects)) -> DesiredState {
-    change(state.objects.as_mut().unwrap());
+    change(&mut state.objects);
     state
 }
 

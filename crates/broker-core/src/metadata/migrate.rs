@@ -40,11 +40,6 @@ impl Metadata {
         changes.into_iter().flatten().collect()
     }
 
-    /// Returns whether this process has upgraded queues of a release before 0.4.0. It is not stored.
-    pub fn is_newly_upgraded(&self) -> bool {
-        self.is_newly_upgraded
-    }
-
     /// Returns whether the start of a node begins no epoch, as before release 0.4.0.
     pub(super) fn predates_epochs(&self) -> bool {
         !self.has_feature(Feature::CompatibleDeclarations)
@@ -54,7 +49,6 @@ impl Metadata {
     pub(super) fn convert_before(&mut self, feature: Feature) {
         if feature == Feature::CompatibleDeclarations {
             self.mark_earlier_shovels();
-            self.is_newly_upgraded |= !self.has_feature(feature) && !self.queues.is_empty();
         }
     }
 

@@ -6,8 +6,8 @@
 
 mod change;
 mod plan;
+mod rabbitmq;
 mod setting_table;
-mod version_1;
 
 use std::path::{Path, PathBuf};
 
@@ -44,7 +44,7 @@ pub(crate) enum Policy {
     Plan {
         #[command(flatten)]
         file: FileArgument,
-        /// How the files will reach the broker [default: `broker` for version 1, or if its files define
+        /// How the files will reach the broker [default: `broker` if its files define
         /// something in the same virtual hosts].
         #[arg(long)]
         owner: Option<Owner>,
@@ -55,15 +55,15 @@ pub(crate) enum Policy {
         #[arg(long)]
         fail_on_warning: bool,
     },
-    /// Create or update the file's objects on the broker in a single request.
+    /// Create or update the file's objects on the broker as one change.
     Apply {
         #[command(flatten)]
         file: FileArgument,
-        /// Version 1: also delete policies that are not in the file, in the virtual hosts it names and
-        /// in --vhost. Version 2: the same as `prune: true`.
+        /// The same as `prune: true`. On RabbitMQ, delete every policy that is not in the file, in the
+        /// virtual hosts that it names and in --vhost.
         #[arg(long)]
         prune: bool,
-        /// Apply a file of version 2 even if that destroys stored messages.
+        /// Apply the file even if that destroys stored messages.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -127,9 +127,7 @@ impl Policy {
                 file: FileArgument { file },
                 owner,
             } => match read(file)? {
-                files if files.state.objects.is_none() && owner.is_none() => {
-                    version_1::drift(context, file, &files)
-                }
+                files if !is_sluicemq(context)? => rabbitmq::drift(context, file, &files),
                 files => plan::drift(context, file, files, *owner),
             },
             Self::Accept { id } => accept(context, id),
@@ -179,48 +177,39 @@ fn check(context: &CommandContext, file: &Path, fails_on_warning: bool) -> Resul
     if fails_on_warning && !warnings.is_empty() {
         return Err(plan::has_warnings(file, warnings.len()));
     }
-    let mut summary = format!(
-        "{}, defaults for {}",
+    let summary = format!(
+        "{}, defaults for {}; {}",
         count_of(state.policies.len(), "policies"),
-        count_of(state.defaults.len(), "virtual hosts")
+        count_of(state.defaults.len(), "virtual hosts"),
+        definitions::summarize_counts(&json!(state.objects.definitions))
     );
-    if let Some(objects) = &state.objects {
-        summary = format!(
-            "{summary}; {}",
-            definitions::summarize_counts(&json!(objects.definitions))
-        );
-    }
     context.print_status(format!("{} is valid: {summary}", file.display()));
     Ok(())
 }
 
 fn apply(context: &CommandContext, file: &Path, prune: bool, accepts_loss: bool) -> Result<()> {
     let mut files = read(file)?;
-    if files
-        .state
-        .policies
-        .iter()
-        .any(|own| own.policy.has_additive_fields())
-    {
-        require_additive_policies(context)?;
-    }
-    let prunes = prune || files.state.objects.as_ref().is_some_and(|own| own.prune);
+    let prunes = prune || files.state.objects.prune;
     if prunes && !files.blank_files.is_empty() {
         let what = format!("cannot prune policies with {}", file.display());
         let blank = files.blank_files.iter().map(ToString::to_string);
         return Err(Failure::new(EX_DATAERR, what).why_each(blank.collect()));
     }
-    match &mut files.state.objects {
-        Some(objects) => objects.prune = prunes,
-        None => return version_1::apply(context, file, &files, prune),
+    if !is_sluicemq(context)? {
+        return rabbitmq::apply(context, file, &files, prune);
     }
+    files.state.objects.prune = prunes;
     plan::apply(context, file, files, accepts_loss)
+}
+
+/// The product's name does not tell, because a node can identify as RabbitMQ.
+fn is_sluicemq(context: &CommandContext) -> Result<bool> {
+    Ok(optional(context.client()?.get("/api/setting-hints"))?.is_some())
 }
 
 /// Refuses to send an additive policy to RabbitMQ, which would store it as an ordinary one.
 pub(super) fn require_additive_policies(context: &CommandContext) -> Result<()> {
-    // The product's name does not tell, because a node can identify as RabbitMQ.
-    if optional(context.client()?.get("/api/setting-hints"))?.is_some() {
+    if is_sluicemq(context)? {
         return Ok(());
     }
     Err(

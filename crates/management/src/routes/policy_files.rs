@@ -31,7 +31,7 @@ const PLAN_QUERY: &[QueryParameter] = &[QueryParameter {
     name: "owner",
     json_type: "string",
     description: "`broker` to plan as the broker's own files, `client` as for `/policy-files/apply`. By \
-                  default `broker` for version 1, or if its files define something in the same vhosts.",
+                  default `broker` if its files define something in the same vhosts.",
 }];
 
 pub(super) fn paths() -> RouteTable {

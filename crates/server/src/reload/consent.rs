@@ -9,7 +9,7 @@ use broker::Broker;
 use broker_core::consequences::Loss;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{MetadataChange, Refusal};
-use management::{consent_parameter, has_version_2_files, version_2_parameter};
+use management::consent_parameter;
 
 use crate::revisions::Revision;
 
@@ -85,26 +85,5 @@ pub(super) async fn withdraw(broker: &Broker, id: &str) {
         {
             tracing::debug!(%refusal, "failed to remove a request for consent; the next reload removes it");
         }
-    }
-}
-
-/// Records whether the files have version 2. Their removal needs consent too, also after a restart.
-pub(super) async fn record_version(broker: &Broker, is_version_2: bool) -> Result<(), String> {
-    let is_recorded = has_version_2_files(&broker.metadata());
-    let name = version_2_parameter().into();
-    let change = match (is_recorded, is_version_2) {
-        (false, true) => MetadataChange::SetGlobalParameter {
-            name,
-            value: true.into(),
-        },
-        (true, false) => MetadataChange::ClearGlobalParameter { name },
-        _ => return Ok(()),
-    };
-    match broker.apply(&change).await {
-        // Another node may have removed the parameter first.
-        Err(refusal) if has_version_2_files(&broker.metadata()) != is_version_2 => {
-            Err(refusal.to_string())
-        }
-        _ => Ok(()),
     }
 }

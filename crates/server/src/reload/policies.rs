@@ -16,9 +16,10 @@ use settings::{Fingerprint, PolicyFiles, SettingsError};
 use super::consent::{self, ConsentRequest};
 use super::fingerprints::policies_fingerprint;
 use super::policy_memory;
-use super::{Reloader, display_paths, missing_vhosts};
-use crate::revisions::{Contents, FileSet, Revision};
-use crate::{config_warnings, links, migrate};
+use super::policy_revision::{contents_of, revision_of};
+use super::{Reloader, display_paths};
+use crate::revisions::FileSet;
+use crate::{config_warnings, links};
 
 const REFUSED: &str = "failed to apply the policy files; policies are unchanged";
 
@@ -35,7 +36,7 @@ const CONSEQUENCES_LOGGED_MAX: usize = 100;
 pub(super) enum PolicyPhase {
     /// Nothing is to be done until they change.
     Idle,
-    /// They wait for a virtual host, an external object, an upgrade, a majority or consent.
+    /// They wait for an external object, an upgrade, a majority or consent.
     Waiting(PolicyFiles, LastCheck, Option<ConsentRequest>),
     /// They have been applied. Has the fingerprint of their objects when drift was last determined.
     Applied(DesiredState, LastCheck, Option<u64>),
@@ -67,20 +68,6 @@ enum Outcome {
     InEffect(Vec<String>),
     Superseded,
     AwaitsConsent(ConsentRequest, Vec<String>),
-}
-
-fn revision_of(state: &DesiredState) -> Revision {
-    match state.objects {
-        _ if state.is_empty() => Revision::empty(),
-        None => Revision::of(&(&state.policies, &state.defaults)),
-        Some(_) => Revision::of(state),
-    }
-}
-
-fn contents_of(files: &PolicyFiles) -> Contents {
-    let without_secrets = Revision::of(&files.digests);
-    let each = files.digests.iter().map(Revision::of);
-    revision_of(&files.state).with_parts([without_secrets].into_iter().chain(each))
 }
 
 fn fingerprint_of(files: &[PathBuf]) -> Fingerprint {
@@ -129,24 +116,7 @@ impl Reloader<'_> {
             return;
         };
         let (broker, began) = (self.components.broker.clone(), Instant::now());
-        let mut fingerprint = None;
-        if state.objects.is_some() {
-            fingerprint = Some(state.fingerprint(&broker.metadata()));
-        } else if !broker
-            .metadata()
-            .has_file_policies(&state.policies, &state.defaults)
-        {
-            // Another node's revision has its own report. It is recorded before the policies change,
-            // possibly just now.
-            if !self.revisions.differs(FileSet::Policies) {
-                let summary = "this node's policy files are no longer in effect";
-                self.report_policy_errors(
-                    summary,
-                    vec![management::POLICIES_SUPERSEDED.to_owned()],
-                );
-            }
-            return;
-        }
+        let fingerprint = Some(state.fingerprint(&broker.metadata()));
         if fingerprint != before {
             let found = self
                 .plan(&state)
@@ -205,11 +175,6 @@ impl Reloader<'_> {
             }
             Err(error) => return Err(error),
         };
-        let broker = &self.components.broker;
-        if migrate::adds_policy_files(&broker.metadata(), &files.files) {
-            let recorded = consent::record_version(broker, true).await;
-            recorded.map_err(|why| SettingsError::not_loaded(Path::new("policies.path"), why))?;
-        }
         self.apply_policies(files).await;
         Ok(())
     }
@@ -219,7 +184,7 @@ impl Reloader<'_> {
         let metadata = self.components.broker.metadata();
         self.settings.policies.start_with_last_good
             && (has_history
-                || management::has_version_2_files(&metadata)
+                || metadata.file_objects(FileOwner::Broker).next().is_some()
                 || DesiredState::default().removes_any(&metadata))
     }
 
@@ -283,12 +248,8 @@ impl Reloader<'_> {
     async fn try_policies(&mut self, files: PolicyFiles, is_retry: bool) {
         let broker = self.components.broker.clone();
         let version = broker.metadata().version();
-        let (applicable, mut faults) = missing_vhosts::split(&files.state, &broker.metadata());
-        let mut planning = Duration::ZERO;
-        let outcome = match &applicable {
-            Some(state) => self.apply_state(state, &mut planning).await,
-            None => Ok(Outcome::InEffect(Vec::new())),
-        };
+        let (mut planning, mut faults) = (Duration::ZERO, Vec::new());
+        let outcome = self.apply_state(&files, &mut planning).await;
         let last = LastCheck::ending_now(version, planning);
         let (mut summary, mut request, mut differences) = (
             "some policies are not in effect",
@@ -297,11 +258,11 @@ impl Reloader<'_> {
         );
         match outcome {
             Ok(Outcome::Superseded) => return self.enter(PolicyPhase::Idle, differences).await,
-            Ok(Outcome::InEffect(waiting)) if faults.is_empty() && waiting.is_empty() => {
+            Ok(Outcome::InEffect(waiting)) if waiting.is_empty() => {
                 consent::withdraw(&broker, "").await;
                 self.policy_phase = PolicyPhase::Applied(files.state.clone(), last, None);
                 self.report_differences(differences);
-                if files.state.objects.is_some() {
+                if !files.files.is_empty() {
                     self.detect_drift(version).await;
                 }
                 return self.report_policies_loaded(&files);
@@ -334,46 +295,35 @@ impl Reloader<'_> {
     /// undo a change when it is back. Sets `planning` to the time that a plan takes.
     async fn apply_state(
         &mut self,
-        state: &DesiredState,
+        files: &PolicyFiles,
         planning: &mut Duration,
     ) -> Result<Outcome, String> {
-        let broker = self.components.broker.clone();
-        if state.objects.is_some() {
-            consent::record_version(&broker, true).await?;
+        let (broker, state) = (self.components.broker.clone(), &files.state);
+        // This spares a node without files the copy of the metadata.
+        if files.files.is_empty() && !state.removes_any(&broker.metadata()) {
+            return Ok(Outcome::InEffect(Vec::new()));
         }
-        let (mut changes, mut waiting) = (0, Vec::new());
         for _ in 0..ATTEMPTS_MAX {
-            // This spares files of version 1 the copy of the metadata.
-            let is_in_effect = state.objects.is_none() && {
-                let metadata = broker.metadata();
-                metadata.has_file_policies(&state.policies, &state.defaults)
-                    && !state.removes_any(&metadata)
-            };
-            if !is_in_effect {
-                let began = Instant::now();
-                let planned = self.plan(state).await;
-                *planning = began.elapsed();
-                let (planned, _memory) = planned?;
-                waiting = Vec::from_iter(planned.plan.waiting.iter().map(ToString::to_string));
-                if planned.plan.change.is_some() {
-                    if let Some(outcome) = self.obstacle(state, &planned).await? {
-                        return Ok(outcome);
-                    }
-                    let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
-                    changes = scope
-                        .run(planned.apply(&broker, None))
-                        .await
-                        .map_err(|refusal| refusal.to_string())?;
-                    if changes == 0 {
-                        continue;
-                    }
-                    for own in planned.consequences.iter().take(CONSEQUENCES_LOGGED_MAX) {
-                        tracing::warn!(detail = own.text, "a consequence of the policy files");
-                    }
+            let began = Instant::now();
+            let planned = self.plan(state).await;
+            *planning = began.elapsed();
+            let (planned, _memory) = planned?;
+            let mut changes = 0;
+            if planned.plan.change.is_some() {
+                if let Some(outcome) = self.obstacle(files, &planned).await? {
+                    return Ok(outcome);
                 }
-            }
-            if !self.revisions.differs(FileSet::Policies) {
-                consent::record_version(&broker, state.objects.is_some()).await?;
+                let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
+                changes = scope
+                    .run(planned.apply(&broker, None))
+                    .await
+                    .map_err(|refusal| refusal.to_string())?;
+                if changes == 0 {
+                    continue;
+                }
+                for own in planned.consequences.iter().take(CONSEQUENCES_LOGGED_MAX) {
+                    tracing::warn!(detail = own.text, "a consequence of the policy files");
+                }
             }
             if changes > 0 || !state.is_empty() {
                 tracing::info!(
@@ -382,7 +332,8 @@ impl Reloader<'_> {
                     "policy files applied"
                 );
             }
-            return Ok(Outcome::InEffect(waiting));
+            let waiting = planned.plan.waiting.iter().map(ToString::to_string);
+            return Ok(Outcome::InEffect(waiting.collect()));
         }
         Err("other policy files are being applied, or a queue to be pruned is in use; this node tries again".to_owned())
     }
@@ -390,7 +341,7 @@ impl Reloader<'_> {
     /// Returns why a planned change must not be proposed now.
     async fn obstacle(
         &self,
-        state: &DesiredState,
+        files: &PolicyFiles,
         planned: &PlannedFiles,
     ) -> Result<Option<Outcome>, String> {
         // Later files are recorded before they are applied, so a plan that would undo them ends here.
@@ -401,7 +352,7 @@ impl Reloader<'_> {
             return Ok(None);
         }
         let request = ConsentRequest::new(
-            &revision_of(state),
+            &revision_of(files),
             planned.unaccepted.clone(),
             self.consent_request(),
         );

@@ -1,4 +1,4 @@
-//! Reads what `version: 2` adds to a policy file: users, vhosts with their contents, and consents.
+//! Reads what a policy file has besides policies: users, vhosts with their contents, and consents.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -126,7 +126,7 @@ impl<'v> Entry<'v> {
 
 impl Reader<'_> {
     pub(super) fn objects(&mut self) -> &mut DesiredObjects {
-        self.read.state.objects.get_or_insert_default()
+        &mut self.read.state.objects
     }
 
     fn definitions(&mut self) -> &mut Definitions {

@@ -1,6 +1,6 @@
 //! Walks the trees of policy files, and collects their errors with positions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use broker_core::VhostName;
@@ -29,8 +29,7 @@ pub(super) const VHOST_KEYS: [&str; 3] = ["policies", "operator_policies", "defa
 struct Source {
     path: PathBuf,
     text: LayerSource,
-    /// Whether it has `version: 2`.
-    is_strict: bool,
+    has_version_2: bool,
     /// The errors found in it, including those beyond the limit that are not reported.
     error_count: usize,
 }
@@ -39,8 +38,10 @@ pub(super) struct Reader<'a> {
     pub(super) read: PolicyFiles,
     pub(super) errors: Vec<Diagnostic>,
     pub(super) check_link: LinkCheck<'a>,
-    /// The position of each vhost of version 2 in the definitions.
+    /// The position of each vhost in the definitions.
     pub(super) vhost_positions: HashMap<VhostName, usize>,
+    /// The members of [`PolicyFiles::versioned_vhosts`].
+    versioned: HashSet<VhostName>,
     sources: Vec<Source>,
     /// The position in `sources` of the file that paths refer to.
     current: usize,
@@ -55,6 +56,7 @@ impl<'a> Reader<'a> {
             errors: Vec::new(),
             check_link,
             vhost_positions: HashMap::new(),
+            versioned: HashSet::new(),
             sources: Vec::new(),
             current: 0,
             places: HashMap::new(),
@@ -74,7 +76,7 @@ impl<'a> Reader<'a> {
                 text,
             },
             path,
-            is_strict: false,
+            has_version_2: false,
             error_count: 0,
         });
         match tree {
@@ -113,11 +115,11 @@ impl<'a> Reader<'a> {
     }
 
     fn check_references(&mut self) {
-        let is_strict = |object: &ImportedObject| {
+        let needs_definitions = |object: &ImportedObject| {
             let place = self.places.get(object);
-            place.is_some_and(|(file, _)| self.sources[*file].is_strict)
+            place.is_none_or(|(file, _)| self.sources[*file].has_version_2)
         };
-        for violation in self.read.state.check(is_strict) {
+        for violation in self.read.state.check(needs_definitions) {
             self.report_violation(violation);
         }
     }
@@ -145,7 +147,11 @@ impl<'a> Reader<'a> {
     fn report_violation(&mut self, violation: Violation) {
         let entry = self.go_to(violation.object.iter());
         let path = (violation.keys.iter()).fold(entry, |path, key| path.child(key));
-        self.refuse(&path, violation.reason);
+        if violation.is_warning {
+            self.warn(&path, violation.reason);
+        } else {
+            self.refuse(&path, violation.reason);
+        }
     }
 
     fn source(&self) -> &Source {
@@ -154,11 +160,6 @@ impl<'a> Reader<'a> {
 
     pub(super) fn path(&self) -> &Path {
         &self.source().path
-    }
-
-    /// Returns whether the file has `version: 2`.
-    pub(super) fn is_strict(&self) -> bool {
-        self.source().is_strict
     }
 
     pub(super) fn error_count(&self) -> usize {
@@ -170,14 +171,14 @@ impl<'a> Reader<'a> {
         match tree.get("version").map(|value| (value, value.as_u64())) {
             None | Some((_, Some(1))) => {}
             Some((_, Some(2))) => {
-                self.sources[self.current].is_strict = true;
-                self.objects();
+                self.sources[self.current].has_version_2 = true;
+                self.read.versioned_vhosts.get_or_insert_default();
             }
             Some((other, _)) => {
                 return self.bad_value(&root.child("version"), other, "1 or 2", None);
             }
         }
-        let known = self.known_keys(&TOP_KEYS, &objects::TOP_KEYS);
+        let known = [&TOP_KEYS[..], &objects::TOP_KEYS[..]].concat();
         for (key, value) in self.section(&root, tree, &known) {
             let path = root.child(key);
             match key {
@@ -188,16 +189,18 @@ impl<'a> Reader<'a> {
                     }
                 }
                 _ if known.contains(&key) => self.top_level_objects(&path, key, value),
-                _ => self.report_other_key(&root, key, &known, &objects::TOP_KEYS),
+                _ => self.report_unknown_key(&root, key, &known),
             }
         }
     }
 
     fn vhost(&mut self, path: &KeyPath, vhost: &VhostName, value: &Value) {
-        if self.is_strict() {
-            self.declare_vhost(path, vhost);
+        self.declare_vhost(path, vhost);
+        if self.source().has_version_2 && self.versioned.insert(vhost.clone()) {
+            let versioned = self.read.versioned_vhosts.get_or_insert_default();
+            versioned.push(vhost.clone());
         }
-        let known = self.known_keys(&VHOST_KEYS, &objects::VHOST_KEYS);
+        let known = [&VHOST_KEYS[..], &objects::VHOST_KEYS[..]].concat();
         for (key, value) in self.section(path, value, &known) {
             let below = path.child(key);
             match key {
@@ -207,36 +210,9 @@ impl<'a> Reader<'a> {
                 }
                 "defaults" => self.defaults(&below, vhost, value),
                 _ if known.contains(&key) => self.vhost_objects(&below, vhost, key, value),
-                _ => self.report_other_key(path, key, &known, &objects::VHOST_KEYS),
+                _ => self.report_unknown_key(path, key, &known),
             }
         }
-    }
-
-    fn known_keys(
-        &self,
-        common: &[&'static str],
-        of_version_2: &[&'static str],
-    ) -> Vec<&'static str> {
-        let more = of_version_2.iter().filter(|_| self.is_strict());
-        common.iter().chain(more).copied().collect()
-    }
-
-    fn report_other_key(
-        &mut self,
-        path: &KeyPath,
-        key: &str,
-        known: &[&str],
-        of_version_2: &[&str],
-    ) {
-        if of_version_2.contains(&key) {
-            let why = "this key needs `version: 2` at the top of the file".to_owned();
-            return self.report(
-                &path.child(key),
-                LocateTarget::Key,
-                Problem::Refused { why },
-            );
-        }
-        self.report_unknown_key(path, key, known);
     }
 
     fn diagnostic(&self, path: &KeyPath, target: LocateTarget, problem: Problem) -> Diagnostic {
@@ -416,7 +392,7 @@ impl<'a> Reader<'a> {
         unit: Option<Unit>,
         value: &Value,
     ) -> Option<PolicyValue> {
-        if self.is_strict()
+        if self.source().has_version_2
             && unit == Some(Unit::Milliseconds)
             && let Some(number) = bare_number(value).filter(|number| *number > 0)
         {

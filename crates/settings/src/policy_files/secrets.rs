@@ -70,7 +70,7 @@ impl PolicyFiles {
         for own in &self.password_sources {
             match own.secret.read() {
                 Ok(text) => {
-                    let objects = self.state.objects.get_or_insert_default();
+                    let objects = &mut self.state.objects;
                     objects.passwords.insert(own.user.clone(), Password(text));
                 }
                 Err(why) => errors.push(Diagnostic {
@@ -93,11 +93,7 @@ impl PolicyFiles {
     /// # Errors
     /// The first secret that cannot be read, with the name of its link.
     pub fn insert_link_secrets(&mut self) -> Result<(), String> {
-        let links = self
-            .state
-            .objects
-            .iter_mut()
-            .flat_map(|own| &mut own.definitions.parameters);
+        let links = self.state.objects.definitions.parameters.iter_mut();
         for link in links.flatten() {
             if let PolicyValue::Map(keys) = &mut link.value {
                 let inserted = LINK_ENDS

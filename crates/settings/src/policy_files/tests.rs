@@ -406,7 +406,6 @@ fn a_mistake_in_version_2_is_named_with_its_line_and_the_next_step() {
     let dir = PolicyDir::new();
     for (right, wrong, line, expected) in [
         ("version: 2", "version: 3", 2, "expected 1 or 2"),
-        ("version: 2", "", 3, "needs `version: 2`"),
         (
             "    bindings:",
             "    bindigs:",
@@ -545,7 +544,36 @@ fn a_short_duration_without_a_unit_is_a_warning_in_version_1() {
     for (value, warnings) in [("7", 1), ("7ms", 0), ("60000", 0)] {
         let text = ORDERS.replace("delivery-limit: 5", &format!("expires: {value}"));
         let read = load_policies(&dir.write("policies.yaml", &text)).expect("no errors");
-        assert_eq!(read.warnings.len(), warnings, "{value}");
+        let found = read.warnings.iter().map(ToString::to_string);
+        let found = found.filter(|text| text.contains("milliseconds"));
+        assert_eq!(found.count(), warnings, "{value}");
+    }
+}
+
+#[test]
+fn a_valid_file_asks_for_the_same_with_and_without_its_version() {
+    let dir = PolicyDir::new();
+    let [with, without] = [EVERYTHING, &EVERYTHING.replace("version: 2", "")]
+        .map(|text| load_policies(&dir.write("policies.yaml", text)).expect("no errors"));
+    assert_eq!(with.state, without.state);
+    assert_eq!(without.warnings, []);
+}
+
+#[test]
+fn without_a_version_a_duration_may_lack_its_unit_and_an_undefined_reference_is_a_warning() {
+    let dir = PolicyDir::new();
+    for (right, wrong, warnings) in [
+        ("x-message-ttl: 1h", "x-message-ttl: 60000", 0),
+        ("exchange: events}}", "exchange: event}}", 1),
+        ("source: events", "source: nothing", 1),
+        ("[{user: app, write", "[{user: ap, write", 1),
+    ] {
+        let text = EVERYTHING.replace(right, wrong);
+        assert_eq!(dir.errors(&text).len(), 1, "{wrong}");
+        let path = dir.write("policies.yaml", &text.replace("version: 2", ""));
+        let read = load_policies(&path).expect("no errors");
+        assert_eq!(read.warnings.len(), warnings, "{wrong}");
+        check_policies(&path, &|_, _| Vec::new(), QueueKind::Classic).expect("no errors");
     }
 }
 

@@ -4,7 +4,7 @@ use management_api::{Client, ClientError, PlannedChange, PolicyNames, PolicyPlan
 use serde_json::{Value, json};
 
 use super::plan::{consequence_line, fields_that_differ, format_setting};
-use super::version_1::normalize;
+use super::rabbitmq::normalize;
 use crate::failure::is_not_found;
 
 /// The number of queues, and of exchanges, among which the listed ones are chosen.

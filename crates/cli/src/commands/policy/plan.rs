@@ -1,4 +1,4 @@
-//! Asks the broker what policy files would do, and applies files of version 2 as one change.
+//! Asks the broker what policy files would do, and applies them as one change.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -95,10 +95,9 @@ pub(super) fn plan(
     fail_on: FailOn,
 ) -> Result<()> {
     let file_warnings = files.warnings.len();
-    let is_version_2 = files.state.objects.is_some();
     let plan = request(context, file, files, owner)?;
     context.print_result(&plan, || plan_text(&plan))?;
-    if is_version_2 && owner.is_none() {
+    if owner.is_none() {
         context.print_status(match plan["owner"].as_str() {
             Some("client") => {
                 "planned for `policy apply`; for the broker's own files, add --owner broker"
@@ -111,7 +110,7 @@ pub(super) fn plan(
             .into_iter()
             .filter(|own| own.is_loss && !own.is_accepted),
     );
-    if is_version_2 && !losses.is_empty() {
+    if !losses.is_empty() {
         context.print_status("this waits for consent; to give it in the files, add:");
         context.print_status("accept_loss:");
         for entry in losses.iter().filter_map(|own| own.accept_loss.as_ref()) {
@@ -120,9 +119,8 @@ pub(super) fn plan(
     }
     if fail_on.loss && !losses.is_empty() {
         let what = format!("{} would destroy stored messages", file.display());
-        return Err(Failure::new(EX_DATAERR, what).next_step(
-            "correct the files, or consent in them with `accept_loss`, which needs `version: 2`",
-        ));
+        return Err(Failure::new(EX_DATAERR, what)
+            .next_step("correct the files, or consent in them with `accept_loss`"));
     }
     let warnings = file_warnings
         + consequences(&plan)
@@ -204,13 +202,6 @@ pub(super) fn apply(
         context.print_status("nothing to change");
     }
     context.print_result(&plan, || text + &consequences_text(&plan))
-}
-
-/// Lists what applying files of version 1 would do to messages, if the broker can tell.
-pub(super) fn consequences_of_applying(context: &CommandContext, files: &PolicyFiles) -> String {
-    let plan = post_plan(context, files, Some(Owner::Client));
-    plan.map(|plan| consequences_text(&plan))
-        .unwrap_or_default()
 }
 
 fn plan_text(plan: &Value) -> String {

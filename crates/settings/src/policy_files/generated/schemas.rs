@@ -75,10 +75,10 @@ fn policy_key(key: &str, version: u8) -> Value {
     )
 }
 
-fn queue_argument(name: &str) -> Value {
+fn queue_argument(name: &str, version: u8) -> Value {
     let setting = setting_table::find_argument(name).expect("an argument");
     described(
-        values(setting.argument_values(), setting.unit, 2),
+        values(setting.argument_values(), setting.unit, version),
         setting.description,
     )
 }
@@ -132,10 +132,12 @@ fn policy_list(definition: &str) -> Value {
     )
 }
 
-fn links(kind: LinkFile) -> Value {
+fn links(kind: LinkFile, version: u8) -> Value {
     list(&objects::link_keys(kind), &["name"], |key| match key {
         "name" | "external" => common(key),
-        _ if objects::LINK_DURATIONS.iter().any(|(own, _)| *own == key) => reference("duration2"),
+        _ if objects::LINK_DURATIONS.iter().any(|(own, _)| *own == key) => {
+            reference(&format!("duration{version}"))
+        }
         _ => json!({}),
     })
 }
@@ -172,28 +174,26 @@ fn vhost_key(key: &str, version: u8) -> Value {
         }
         "queues" => list(&objects::QUEUE_KEYS, &["name"], |key| match key {
             "type" => common("default_queue_type"),
-            "arguments" => map(objects::queue_argument_names(), queue_argument),
+            "arguments" => map(objects::queue_argument_names(), |name| {
+                queue_argument(name, version)
+            }),
             _ => common(key),
         }),
         "bindings" => list(&objects::BINDING_KEYS, &["source"], common),
-        "shovels" => links(LinkFile::Shovels),
-        "upstreams" => links(LinkFile::Upstreams),
+        "shovels" => links(LinkFile::Shovels, version),
+        "upstreams" => links(LinkFile::Upstreams, version),
         _ => common(key),
     }
 }
 
 fn file(version: u8) -> Value {
-    let of_version_2 =
-        |keys: &'static [&'static str]| keys.iter().copied().filter(move |_| version == 2);
     let vhost_keys = reader::VHOST_KEYS
         .into_iter()
         .chain(["operator-policies"])
-        .chain(of_version_2(&objects::VHOST_KEYS));
+        .chain(objects::VHOST_KEYS);
     let vhost = map(vhost_keys, |key| vhost_key(key, version));
     map(
-        reader::TOP_KEYS
-            .into_iter()
-            .chain(of_version_2(&objects::TOP_KEYS)),
+        reader::TOP_KEYS.into_iter().chain(objects::TOP_KEYS),
         |key| match key {
             "version" => json!({"const": version}),
             "vhosts" => json!({"type": ["object", "null"], "additionalProperties": vhost}),
@@ -215,7 +215,7 @@ fn file(version: u8) -> Value {
                     if objects::LOSS_KEYS.contains(&key) {
                         common(key)
                     } else {
-                        policy_key(key, 2)
+                        policy_key(key, version)
                     }
                 },
             ),

@@ -1,13 +1,15 @@
-//! Compares and applies policy files of version 1. It uses only routes that RabbitMQ has too.
+//! Compares policy files with RabbitMQ, and applies them there. It has no plans and keeps no records of
+//! files, so this covers only policies, and sets them one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use broker_core::desired_state::{DesiredObjects, has_only_name};
 use management_api::api_path;
 use serde_json::{Value, json};
 use settings::PolicyFiles;
 
-use super::plan::{self, fields_that_differ};
+use super::plan::fields_that_differ;
 use crate::command_context::CommandContext;
 use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
@@ -17,7 +19,6 @@ use crate::untyped::elements;
 
 /// The contents of policy files, as API JSON.
 struct DesiredPolicies {
-    has_defaults: bool,
     /// The normalized policies, for comparing with the broker's.
     by_key: BTreeMap<PolicyId, Value>,
     vhosts: BTreeSet<String>,
@@ -46,8 +47,22 @@ const USER: &str = "policies";
 const OPERATOR: &str = "operator-policies";
 
 impl DesiredPolicies {
-    fn new(files: &PolicyFiles) -> Self {
-        let (policies, defaults) = (json!(files.state.policies), json!(files.state.defaults));
+    /// Refuses files that have more than ordinary policies.
+    fn new(file: &Path, files: &PolicyFiles) -> Result<Self> {
+        let mut rest = files.state.objects.clone();
+        let vhosts = rest.definitions.vhosts.take().unwrap_or_default();
+        if rest != DesiredObjects::default()
+            || !vhosts.iter().all(has_only_name)
+            || !files.state.defaults.is_empty()
+        {
+            let what = format!("{} has more than policies", file.display());
+            return Err(Failure::new(EX_DATAERR, what)
+                .why(
+                    "the broker is not SluiceMQ, and takes only `policies` and `operator_policies`",
+                )
+                .next_step("check --url, or remove the other keys"));
+        }
+        let policies = json!(files.state.policies);
         let by_key: BTreeMap<PolicyId, Value> = elements(&policies)
             .iter()
             .map(|entry| {
@@ -64,15 +79,10 @@ impl DesiredPolicies {
                 (key, normalize(policy))
             })
             .collect();
-        let of_defaults = elements(&defaults)
-            .iter()
-            .map(|entry| unescaped(entry.get("vhost")));
-        let vhosts = by_key.keys().map(|key| key.vhost.clone());
-        Self {
-            vhosts: vhosts.chain(of_defaults).collect(),
-            has_defaults: !files.state.defaults.is_empty(),
+        Ok(Self {
+            vhosts: by_key.keys().map(|key| key.vhost.clone()).collect(),
             by_key,
-        }
+        })
     }
 }
 
@@ -98,8 +108,6 @@ struct PolicyDrift {
     on_broker: Option<Value>,
     /// The file's version.
     in_file: Option<Value>,
-    /// Whether the broker's version comes from the broker's own policy files.
-    is_file_managed: bool,
 }
 
 impl PolicyDrift {
@@ -136,8 +144,8 @@ impl PolicyDrift {
     }
 }
 
-/// Returns the broker's policies, each with whether it comes from the broker's own policy files.
-fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value, bool)>> {
+/// Returns the broker's policies.
+fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, Value>> {
     let mut found = BTreeMap::new();
     for list in [USER, OPERATOR] {
         let policies = context.client()?.get(&api_path([list]))?;
@@ -147,7 +155,7 @@ fn fetch_policies(context: &CommandContext) -> Result<BTreeMap<PolicyId, (Value,
                 vhost: unescaped(policy.get("vhost")),
                 name: unescaped(policy.get("name")),
             };
-            found.insert(key, (normalize(policy), policy["origin"] == "file"));
+            found.insert(key, normalize(policy));
         }
     }
     Ok(found)
@@ -160,20 +168,16 @@ fn find_drift(context: &CommandContext, wanted: &DesiredPolicies) -> Result<Vec<
     let is_in_scope = |key: &&PolicyId| {
         wanted.vhosts.contains(&key.vhost) || context.explicit_vhost() == Some(key.vhost.as_str())
     };
-    let all = keys.into_iter().filter(is_in_scope).map(|key| {
-        let found = ours.get(key);
-        PolicyDrift {
-            key: key.clone(),
-            on_broker: found.map(|(content, _)| content.clone()),
-            in_file: wanted.by_key.get(key).cloned(),
-            is_file_managed: found.is_some_and(|(_, of_file)| *of_file),
-        }
+    let all = keys.into_iter().filter(is_in_scope).map(|key| PolicyDrift {
+        key: key.clone(),
+        on_broker: ours.get(key).cloned(),
+        in_file: wanted.by_key.get(key).cloned(),
     });
     Ok(all.filter(|one| one.on_broker != one.in_file).collect())
 }
 
 pub(super) fn drift(context: &CommandContext, file: &Path, files: &PolicyFiles) -> Result<()> {
-    let wanted = DesiredPolicies::new(files);
+    let wanted = DesiredPolicies::new(file, files)?;
     let drifted = find_drift(context, &wanted)?;
     let rows: Vec<Value> = drifted.iter().map(PolicyDrift::json).collect();
     context.print_result(&Value::Array(rows), || {
@@ -185,9 +189,7 @@ pub(super) fn drift(context: &CommandContext, file: &Path, files: &PolicyFiles) 
             Ok(())
         }
         differences => {
-            // `--prune` cannot remove policies that come from the broker's own files.
-            let can_be_pruned = |one: &PolicyDrift| one.in_file.is_none() && !one.is_file_managed;
-            let prune = if drifted.iter().any(can_be_pruned) {
+            let prune = if drifted.iter().any(|one| one.in_file.is_none()) {
                 " --prune"
             } else {
                 ""
@@ -208,76 +210,31 @@ pub(super) fn apply(
     files: &PolicyFiles,
     prune: bool,
 ) -> Result<()> {
-    let wanted = DesiredPolicies::new(files);
-    if wanted.has_defaults {
-        return Err(Failure::new(
-            EX_DATAERR,
-            "virtual host defaults cannot be set through the HTTP API",
-        )
-        .why("defaults are read only from the broker's own policy files")
-        .next_step(
-            "add `version: 2`, or copy the file to the location set by policies.path on the broker",
-        ));
+    let wanted = DesiredPolicies::new(file, files)?;
+    let mut policies = files.state.policies.iter();
+    if policies.any(|entry| entry.policy.has_additive_fields()) {
+        super::require_additive_policies(context)?;
     }
-    let drifted = find_drift(context, &wanted)?;
-    let (set, gone): (Vec<&PolicyDrift>, Vec<&PolicyDrift>) =
-        drifted.iter().partition(|one| one.in_file.is_some());
-    if let Some(entry) = set.iter().find(|one| one.is_file_managed) {
-        let what = format!(
-            "{} is managed by the broker's own policy files",
-            entry.key.describe()
-        );
-        return Err(Failure::new(EX_DATAERR, what)
-            .why("it can be changed only in those files; nothing was applied")
-            .next_step("edit the broker's policy file, or remove the policy from it"));
+    let mut drifted = find_drift(context, &wanted)?;
+    drifted.retain(|one| prune || one.in_file.is_some());
+    if drifted.is_empty() {
+        context.print_status("nothing to change");
     }
-    let mut consequences = String::new();
-    if !set.is_empty() {
-        consequences = plan::consequences_of_applying(context, files);
-        context
-            .client()?
-            .post(&api_path(["definitions"]), &definitions(&set))
-            .map_err(|error| {
-                Failure::from(error).while_doing(&format!("apply {}", file.display()))
-            })?;
-    }
-    let mut done: String = set.iter().map(|one| one.text()).collect();
-    if prune {
-        // Policies from the broker's own files can be removed only by editing those files.
-        for one in gone.into_iter().filter(|one| !one.is_file_managed) {
-            let PolicyId { list, vhost, name } = &one.key;
-            context
-                .client()?
-                .delete(&api_path([*list, vhost.as_str(), name.as_str()]))?;
-            done.push_str(&one.text());
-        }
-    }
-    if done.is_empty() {
-        context.print_status("nothing to change")
-    } else {
-        print(&done);
-        print(&consequences);
+    // Deletions come last, so that a failure leaves no queue without its policy.
+    drifted.sort_by_key(|one| one.in_file.is_none());
+    for one in drifted {
+        let PolicyId { list, vhost, name } = &one.key;
+        let path = api_path([*list, vhost.as_str(), name.as_str()]);
+        // An import would be one request, but needs an administrator.
+        let sent = match &one.in_file {
+            Some(policy) => context.client()?.put(&path, policy).map(drop),
+            None => context.client()?.delete(&path).map(drop),
+        };
+        let doing = format!("apply {}", one.key.describe());
+        sent.map_err(|error| Failure::from(error).while_doing(&doing))?;
+        print(&one.text());
     }
     Ok(())
-}
-
-/// Converts policies to a definitions document, which the broker imports atomically.
-fn definitions(set: &[&PolicyDrift]) -> Value {
-    let (mut policies, mut operator) = (Vec::new(), Vec::new());
-    for one in set {
-        let (list, mut item) = match one.key.list {
-            USER => (&mut policies, json!(one.in_file)),
-            // rabbitmq: definitions hold operator policies as runtime parameters
-            _ => (
-                &mut operator,
-                json!({"component": "operator_policy", "value": one.in_file}),
-            ),
-        };
-        item["vhost"] = json!(one.key.vhost);
-        item["name"] = json!(one.key.name);
-        list.push(item);
-    }
-    json!({"policies": policies, "parameters": operator})
 }
 
 #[cfg(test)]
