@@ -377,7 +377,7 @@ policies:
   # What a node does when it starts with policy files that have an error. If true, it keeps what the
   # last valid files have set, and reports the error. If false, or if no files were ever applied,
   # it exits with code 78. Scope: local.
-  start_with_last_good: false
+  start_with_last_good: true
 
 shovels:
   # A YAML file that declares shovels, relative to the configuration file's directory. Default:

@@ -659,10 +659,6 @@ fn a_node_can_start_with_its_last_good_files() {
     let mut fixture = Fixture::start(&limited(100), true);
     fixture.broker.terminate();
     fixture.write("p.yaml", &limited(200).replace("max-length", "max-lenght"));
-    assert_eq!(fixture.broker.run_second_broker().status.code(), Some(78));
-    fixture
-        .broker
-        .add_settings(["policies.start_with_last_good=true".to_owned()]);
     fixture.broker.restart();
     let limit = |own: &Fixture| {
         own.broker.http().get("/api/policies/%2F/p")["definition"]["max-length"].clone()
@@ -673,6 +669,17 @@ fn a_node_can_start_with_its_last_good_files() {
     fixture.expect_problem("reload-failed", "");
     assert_eq!(limit(&fixture), 200);
 
+    fixture.broker.terminate();
+    fixture.write("p.yaml", "version: 3");
+    fixture
+        .broker
+        .add_settings(["policies.start_with_last_good=false".to_owned()]);
+    assert_eq!(fixture.broker.run_second_broker().status.code(), Some(78));
+}
+
+#[test]
+fn a_typo_stops_only_the_start_of_a_node_without_a_good_revision() {
+    let mut fixture = Fixture::start(&limited(100), true);
     fixture.broker.terminate();
     fixture.broker.empty_disk();
     fixture.write("p.yaml", "version: 3");

@@ -308,7 +308,7 @@ pub struct Auth {
 }
 
 /// `policies`: the location of the policy files.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Policies {
     /// A YAML file or a directory of `*.yaml` files, relative to the configuration file's
@@ -316,6 +316,15 @@ pub struct Policies {
     pub path: Option<PathBuf>,
     /// Whether a node whose files have an error starts with the ones that were last applied.
     pub start_with_last_good: bool,
+}
+
+impl Default for Policies {
+    fn default() -> Self {
+        Self {
+            path: None,
+            start_with_last_good: true,
+        }
+    }
 }
 
 /// `shovels`: the location of the shovel file.

@@ -40,7 +40,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("definitions.path", "d.json"),
     ("definitions.skip_if_unchanged", "false"),
     ("policies.path", "p.yaml"),
-    ("policies.start_with_last_good", "true"),
+    ("policies.start_with_last_good", "false"),
     ("shovels.path", "s.yaml"),
     ("federation.path", "f.yaml"),
     ("policymaker_links.allowed_addresses", "[]"),
