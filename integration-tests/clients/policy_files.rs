@@ -1,4 +1,7 @@
-//! Policy files of version 2, as the broker reads them and as `sluicectl` applies them.
+//! Policy files, as the broker reads them and as `sluicectl` applies them.
+
+mod policymakers;
+mod sets;
 
 use std::fs;
 use std::process::Command;
@@ -33,6 +36,17 @@ impl Fixture {
         }
     }
 
+    /// Starts a broker that reads every file of the directory.
+    fn reading(files: &[(&str, &str)]) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (name, text) in files {
+            fs::write(dir.path().join(name), text).expect("written");
+        }
+        let path = format!("policies.path={}", dir.path().display());
+        let broker = BrokerProcess::start_with(&[path.as_str()]);
+        Self { broker, dir }
+    }
+
     pub(crate) fn write(&self, name: &str, text: &str) {
         let new = self.dir.path().join("new");
         fs::write(&new, text).expect("written");
@@ -42,10 +56,14 @@ impl Fixture {
     /// Runs `sluicectl`, checks its exit code, and returns its output and its errors.
     #[track_caller]
     pub(crate) fn sluicectl(&self, code: i32, arguments: &str) -> (String, String) {
-        let url = format!(
-            "http://guest:guest@{}",
-            self.broker.management().expect("an address")
-        );
+        self.sluicectl_as("guest", code, arguments)
+    }
+
+    /// Like `sluicectl`, as a user whose password is its name.
+    #[track_caller]
+    fn sluicectl_as(&self, user: &str, code: i32, arguments: &str) -> (String, String) {
+        let address = self.broker.management().expect("an address");
+        let url = format!("http://{user}:{user}@{address}");
         let mut command = Command::new(built("sluicectl"));
         command
             .current_dir(&self.dir)
@@ -405,12 +423,8 @@ fn written_definitions_have_no_differences_after_their_import_and_unknown_fields
 }
 
 #[test]
-fn removing_the_last_file_of_version_2_needs_consent_also_after_a_restart() {
-    let dir = tempfile::tempdir().expect("a directory");
-    fs::write(dir.path().join("p.yaml"), limited(100)).expect("written");
-    let path = format!("policies.path={}", dir.path().display());
-    let broker = BrokerProcess::start_with(&[path.as_str()]);
-    let mut fixture = Fixture { broker, dir };
+fn removing_the_last_file_needs_consent_also_after_a_restart() {
+    let mut fixture = Fixture::reading(&[("p.yaml", &limited(100))]);
     let channel = fixture.broker.channel();
     let lower = json!({"pattern": "^orders$", "priority": -1, "definition": {"max-length": 4}});
     fixture.broker.http().put("/api/policies/%2F/lower", &lower);
@@ -629,7 +643,7 @@ fn removing_an_entry_from_an_export_removes_its_object() {
     );
     fixture.write("p.yaml", &exported.replace("name: former", "name: present"));
     fixture.sluicectl(65, "policy drift p.yaml");
-    fixture.sluicectl(0, "policy apply p.yaml");
+    fixture.sluicectl(0, "policy apply p.yaml --accept-loss");
     assert!(!fixture.can_log_in("former", "secret"));
 }
 

@@ -81,6 +81,7 @@ mod small_journal;
 mod snapshots;
 mod soak;
 mod streams;
+mod teams;
 mod tenant_limits;
 mod tenants;
 mod ttl_changes;

@@ -10,6 +10,7 @@ mod displaced;
 mod plan;
 mod prune;
 mod references;
+mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,9 +22,12 @@ pub use self::check::Violation;
 pub use self::consent::spent_consents;
 pub use self::plan::{FilePlan, HashPassword, ObjectChange};
 pub use self::references::references_in;
+pub use self::sets::{Policymaker, Surroundings, words_of};
 use crate::consequences::Loss;
 use crate::definitions::{Definitions, VhostDefinition};
-use crate::metadata::{BindingId, FileDefaults, FileObject, FileOwner, FilePolicy, Metadata};
+use crate::metadata::{
+    BindingId, Feature, FileDefaults, FileObject, FileOwner, FilePolicy, Metadata, SetName,
+};
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
 
@@ -67,6 +71,15 @@ pub struct DesiredObjects {
     /// The queues that get the arguments of the files even if they exist with others.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changeable_queues: Vec<FileObject>,
+    /// The name of the set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<SetName>,
+    /// The sets whose objects move to this one if both define them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub adopt_from: BTreeSet<SetName>,
+    /// What was found around the files. It is no part of their revision.
+    #[serde(skip_serializing_if = "Surroundings::is_empty")]
+    pub surroundings: Surroundings,
 }
 
 /// A password in plain text.
@@ -102,11 +115,14 @@ impl DesiredState {
     /// on which their policies may be displaced. Unlike a plan, it takes no copy of the metadata.
     pub fn fingerprint(&self, metadata: &Metadata) -> u64 {
         let mut hasher = DefaultHasher::new();
-        for object in self
-            .named_objects()
-            .iter()
-            .chain(metadata.file_objects(FileOwner::Broker))
-        {
+        let recorded = metadata.objects_of_set(&self.set_id(FileOwner::Broker));
+        metadata
+            .has_feature(Feature::SafeDefaults)
+            .hash(&mut hasher);
+        for entry in recorded.values() {
+            entry.state.hash(&mut hasher);
+        }
+        for object in self.named_objects().iter().chain(recorded.keys()) {
             let vhost = object.vhost().and_then(|name| metadata.vhost(name).ok());
             // Another object may have replaced one of these.
             match (object, vhost) {

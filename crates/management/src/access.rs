@@ -9,6 +9,7 @@ mod effects;
 mod external;
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use auth::backend::Login;
@@ -357,17 +358,28 @@ impl Caller {
         key: &str,
         permission: Permission,
     ) -> Result<()> {
+        let broker = api.broker();
+        self.authorize_key_in(|| broker.metadata(), vhost, exchange, key, permission)
+            .await
+    }
+
+    /// Like [`Caller::authorize_key`], for the exchange as it is in this metadata.
+    pub(crate) async fn authorize_key_in<M: Deref<Target = Metadata>>(
+        &self,
+        metadata: impl Fn() -> M,
+        vhost: &VhostName,
+        exchange: &str,
+        key: &str,
+        permission: Permission,
+    ) -> Result<()> {
         let (user, key) = (&self.user, key.as_bytes());
         if let Some(remote) = self.remote_permissions() {
-            let request = api
-                .broker()
-                .metadata()
-                .topic_request(vhost, exchange, key, permission);
+            let request = metadata().topic_request(vhost, exchange, key, permission);
             if let Some(request) = request {
                 remote.fetch(request.to_static()).await;
             }
         }
-        let metadata = api.broker().metadata();
+        let metadata = metadata();
         Ok(match self.own_permissions() {
             Some(own) => metadata.check_granted_topic_access(
                 user,

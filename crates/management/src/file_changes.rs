@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use auth::{HashedPassword, HashingAlgorithm};
 use broker::{Broker, FILE_REVISIONS_PREFIX};
 use broker_core::consequences::{self, Contents, Effect, Loss, Warning};
-use broker_core::definitions::{ImportError, ImportedObject};
+use broker_core::definitions::{ImportError, ImportNote, ImportedObject};
 use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
 use broker_core::metadata::{FileOwner, Metadata, MetadataChange, QueueId};
 use broker_core::refusal::ResourceKind;
@@ -41,7 +41,7 @@ pub enum FilesError {
     /// The broker's rules refuse an object.
     #[error("{0}")]
     Refused(Box<ImportError>),
-    /// A link or a password hash is invalid.
+    /// A link or a password hash is invalid, or another set defines an object.
     #[error("{0}")]
     Invalid(String),
 }
@@ -57,6 +57,9 @@ impl PlannedFiles {
         owner: FileOwner,
     ) -> Result<Self, FilesError> {
         let before = broker.metadata().clone();
+        if let Some(conflict) = state.conflict(&before, owner) {
+            return Err(FilesError::Invalid(conflict));
+        }
         let plan = state
             .plan(&before, owner, HashedPassword::hash_for_storage)
             .map_err(FilesError::Refused)?;
@@ -77,6 +80,9 @@ impl PlannedFiles {
                 .any(|own| named.contains(own))
         };
         warnings.extend(consequences::new_warnings(&before, &plan.after, is_named));
+        warnings.extend(state.warnings_about_other_sets(&plan.after, owner, &plan.policies));
+        let mut rendered = Vec::from_iter(plan.doubtful.iter().map(doubtful_removal));
+        rendered.extend(render::consequences(&found, &warnings, &accepted));
         let losses = found.iter().filter_map(|own| own.loss());
         Ok(Self {
             empty_queues: found
@@ -84,7 +90,7 @@ impl PlannedFiles {
                 .filter_map(|own| deleted_empty_queue(own, &before))
                 .collect(),
             unaccepted: losses.filter(|loss| !accepted.contains(loss)).collect(),
-            consequences: render::consequences(&found, &warnings, &accepted),
+            consequences: rendered,
             plan,
         })
     }
@@ -139,6 +145,23 @@ impl PlannedFiles {
             .chain(policies)
             .chain(self.plan.kept.iter().map(ToString::to_string))
             .collect()
+    }
+}
+
+/// Lists the removal as a loss, to which no entry of `accept_loss` consents.
+fn doubtful_removal(note: &ImportNote) -> Consequence {
+    let object = &note.object;
+    Consequence {
+        kind: object.kind.to_owned(),
+        vhost: object
+            .vhost
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        name: object.name.clone(),
+        text: note.to_string(),
+        is_loss: true,
+        ..Consequence::default()
     }
 }
 

@@ -44,8 +44,7 @@ mod statistics;
 pub use audit_file::{AuditFile, AuditFileOptions};
 pub use file_changes::{FilesError, PlannedFiles, consent_parameter};
 pub use options::reload::{
-    FileAgreement, FileDifferences, POLICIES_SUPERSEDED, ReloadHandle, ReloadRequests,
-    SupersededFiles, reload_channel,
+    FileAgreement, FileDifferences, ReloadHandle, ReloadRequests, SupersededFiles, reload_channel,
 };
 pub use options::{CorsOptions, ListenerInfo, ManagementOptions, SingleSignOn};
 pub use server::{HttpServer, Management};

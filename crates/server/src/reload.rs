@@ -1,8 +1,8 @@
 //! Reloads the configuration, certificates and policy files while the broker runs.
 //!
 //! SIGHUP and the HTTP API call [`Reloader::reload_all`]. [`Reloader::poll`] runs periodically and
-//! reloads the files that have changed. Each of the three kinds is validated as a whole, and is
-//! applied either completely or not at all. In a
+//! reloads the files that have changed. Each kind, and each set of policy files, is validated as a
+//! whole, and is applied either completely or not at all. In a
 //! cluster, `revisions` decides whether files may be applied.
 //!
 //! A *live* setting is one that can change at run time (see [`live_keys`]). Those that concern
@@ -21,6 +21,7 @@ mod live_keys;
 mod policies;
 mod policy_memory;
 mod policy_revision;
+mod policy_sets;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -51,7 +52,8 @@ use fingerprints::{
     policies_fingerprint, secret_files_fingerprint,
 };
 use live_keys::{is_live, merge_live};
-use policies::PolicyPhase;
+use policies::SetState;
+use policy_sets::Scope;
 
 /// How soon a refused certificate of cluster links is tried again. It may not have been valid yet.
 const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -118,7 +120,8 @@ pub(crate) struct Reloader<'a> {
     vhost_defaults: VhostDefaults,
     /// Whether the configuration was last refused only because the TLS files were invalid.
     is_configuration_waiting_for_tls: bool,
-    policy_phase: PolicyPhase,
+    /// Every set of policy files that this run has known. The first is the one without a name.
+    sets: Vec<SetState>,
     /// The files with the passwords of the users in the policy files.
     password_files: Vec<PathBuf>,
     passwords: ChangeDetector,
@@ -157,10 +160,10 @@ impl<'a> Reloader<'a> {
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
             memory_bytes: broker::memory_limit_bytes(),
+            sets: vec![SetState::new(&components.broker, None)],
             components,
             requests,
             is_configuration_waiting_for_tls: false,
-            policy_phase: PolicyPhase::Idle,
             password_files: Vec::new(),
             passwords: ChangeDetector::new(Fingerprint::default()),
             revisions,
@@ -249,7 +252,7 @@ impl<'a> Reloader<'a> {
         self.read_certificates();
         self.policies
             .mark_read(policies_fingerprint(&self.settings));
-        self.read_policies().await;
+        self.read_policies(Scope::All).await;
         self.apply_pending().await;
         systemd::ready();
     }

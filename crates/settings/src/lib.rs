@@ -6,7 +6,7 @@
 //! crate does not touch a running broker: `auth` reads the sections of its back ends, and `server`
 //! converts the others into the options of each crate.
 //!
-//! [`load_policies`] reads policy files and validates them with the policy rules of `broker-core`,
+//! [`load_policy_sets`] reads policy files and validates them with the policy rules of `broker-core`,
 //! so that a file can be checked before a broker sees it. No other crate parses YAML.
 
 mod blank_file;
@@ -48,8 +48,8 @@ pub use login_notes::login_notes;
 pub use overlay::{ChangedKey, differing_keys};
 pub use parse_error::parse_error_text;
 pub use policy_files::{
-    Export, LinkCheck, PolicyFiles, check_policies, export_policy_file, load_policies,
-    load_policies_with, policy_paths, with_unit,
+    Export, LinkCheck, PolicyFiles, PolicySet, check_policies, check_policy_sets,
+    export_policy_file, load_policies, load_policy_sets, policy_paths, with_unit,
 };
 pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, Protected, key_set_by_rabbitmq_conf};
 pub use scalar::{

@@ -1,31 +1,33 @@
 //! Reads YAML policy files into a validated [`DesiredState`], or reports every error with its position.
 //!
-//! Files are validated as a whole and without a broker. They have policies and vhost defaults
+//! Each set of files is validated as a whole and without a broker. Files have policies and vhost defaults
 //! (`policies`), and users, topology and links (`objects`). With `version: 2`, a duration needs its unit,
-//! and objects must refer only to each other. The entry point is [`load_policies`].
+//! and objects must refer only to each other. The entry point is [`load_policy_sets`].
 
 mod export;
 mod objects;
 mod policies;
 mod reader;
 mod secrets;
+mod sets;
 
 use std::path::{Path, PathBuf};
 
 use broker_core::VhostName;
 use broker_core::desired_state::DesiredState;
+use broker_core::metadata::SetFiles;
 use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
 use broker_core::settings::QueueKind;
 use serde_yaml::Value;
 
 pub use self::export::{Export, export_policy_file, with_unit};
-use self::reader::Reader;
 use self::secrets::PasswordSource;
+pub use self::sets::PolicySet;
 use crate::blank_file::BlankFile;
 use crate::error::{Diagnostic, SettingsError};
 use crate::link_file::{DeclaredLink, LinkFile};
-use crate::load::{files_in, read_bounded_text, unreadable};
+use crate::load::{files_in, unreadable};
 use crate::yaml;
 
 /// A policy file larger than this is not read. It has room for about 100,000 objects.
@@ -54,46 +56,79 @@ pub struct PolicyFiles {
 pub type LinkCheck<'a> = &'a dyn Fn(LinkFile, &DeclaredLink) -> Vec<ParameterError>;
 
 /// Reads a policy file and the directory `NAME.d` beside it, or a directory of `*.yaml` and `*.yml` files.
-/// Of shovels and upstreams, only the keys are checked.
+/// The result has every `known` set, even one that has lost its files.
 ///
 /// # Errors
-/// Returns the errors of every file, up to a limit per file. None of the files may then be applied.
-pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
-    load_policies_with(path, &|_, _| Vec::new())
-}
-
-/// Like [`load_policies`], and checks the values of shovels and upstreams too.
-///
-/// # Errors
-/// Those of [`load_policies`].
-pub fn load_policies_with(
+/// The files cannot be listed. Any other error is one of a set.
+pub fn load_policy_sets(
     path: &Path,
     check_link: LinkCheck<'_>,
-) -> Result<PolicyFiles, SettingsError> {
-    read(path, check_link).finish(None)
+    known: &SetFiles,
+) -> Result<Vec<PolicySet>, SettingsError> {
+    sets::read(path, check_link, known, None)
 }
 
-/// Like [`load_policies_with`], and also warns of what the files would do in an empty broker with this
-/// default queue type. A running broker has better warnings, because it knows the objects of clients.
+/// Like [`load_policy_sets`], and also finds an object that two sets define, and warns of what each set
+/// would do in an empty broker with this default queue type. A running broker has better warnings,
+/// because it knows the objects of clients.
 ///
 /// # Errors
-/// Those of [`load_policies`], and what a broker would refuse when it applies the files.
+/// Those of [`load_policy_sets`].
+pub fn check_policy_sets(
+    path: &Path,
+    check_link: LinkCheck<'_>,
+    default_type: QueueKind,
+) -> Result<Vec<PolicySet>, SettingsError> {
+    sets::read(path, check_link, &SetFiles::new(), Some(default_type))
+}
+
+/// Reads files for a summary. Of several sets, it returns the first, with the files, warnings, policies,
+/// defaults and users of the others. Of shovels and upstreams, only the keys are checked.
+///
+/// # Errors
+/// Those of every set.
+pub fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
+    summarize(load_policy_sets(
+        path,
+        &|_, _| Vec::new(),
+        &SetFiles::new(),
+    )?)
+}
+
+/// Like [`load_policies`], with the checks of [`check_policy_sets`].
+///
+/// # Errors
+/// Those of every set.
 pub fn check_policies(
     path: &Path,
     check_link: LinkCheck<'_>,
     default_type: QueueKind,
 ) -> Result<PolicyFiles, SettingsError> {
-    read(path, check_link).finish(Some(default_type))
+    summarize(check_policy_sets(path, check_link, default_type)?)
 }
 
-fn read<'a>(path: &Path, check_link: LinkCheck<'a>) -> Reader<'a> {
-    let mut reader = Reader::new(check_link);
-    for file in files_of(path, &mut reader.errors) {
-        if let Some(text) = read_bounded_text(&file, POLICY_FILE_BYTES_MAX, &mut reader.errors) {
-            reader.file(&file, text);
-        }
-    }
-    reader
+fn summarize(sets: Vec<PolicySet>) -> Result<PolicyFiles, SettingsError> {
+    let sum = sets
+        .into_iter()
+        .reduce(|mut sum, PolicySet { files, errors }| {
+            sum.errors.extend(errors);
+            sum.files.files.extend(files.files);
+            sum.files.blank_files.extend(files.blank_files);
+            sum.files.warnings.extend(files.warnings);
+            sum.files.password_sources.extend(files.password_sources);
+            let state = &mut sum.files.state;
+            state.policies.extend(files.state.policies);
+            state.defaults.extend(files.state.defaults);
+            let users = files.state.objects.definitions.users.into_iter().flatten();
+            state
+                .objects
+                .definitions
+                .users
+                .get_or_insert_default()
+                .extend(users);
+            sum
+        });
+    sum.map_or_else(|| Ok(PolicyFiles::default()), PolicySet::into_files)
 }
 
 /// Returns the policy files that a path refers to, as far as they can be listed.

@@ -8,23 +8,38 @@ use std::collections::BTreeSet;
 use super::DesiredState;
 use crate::consequences::{self, Consequence, Loss, Warning};
 use crate::definitions::ImportedObject;
-use crate::metadata::{FILE_REVISIONS_PREFIX, FileOwner, Metadata, MetadataChange};
+use crate::metadata::{FILE_REVISIONS_PREFIX, FileOwner, Metadata, MetadataChange, SetId};
 use crate::policy_value::PolicyValue;
 use crate::refusal::ResourceKind;
 
-fn parameter(owner: FileOwner) -> String {
-    let owner = match owner {
+const SPENT_CONSENTS: &str = "spent_consents.";
+
+fn parameter(set: &SetId) -> String {
+    let owner = match set.owner {
         FileOwner::Broker => "broker",
         FileOwner::Client => "client",
     };
-    format!("{FILE_REVISIONS_PREFIX}spent_consents.{owner}")
+    let name = set
+        .name
+        .as_ref()
+        .map_or_else(String::new, |name| format!(".{name}"));
+    format!("{FILE_REVISIONS_PREFIX}{SPENT_CONSENTS}{owner}{name}")
 }
 
-/// Returns the recorded entries, each as its vhost and its description.
-fn recorded(metadata: &Metadata, owner: FileOwner) -> BTreeSet<(String, String)> {
-    let name = parameter(owner);
-    let found = metadata.global_parameters().find(|(own, _)| *own == name);
-    let Some((_, PolicyValue::List(entries))) = found else {
+/// Returns the recorded entries of a set.
+fn recorded(metadata: &Metadata, set: &SetId) -> BTreeSet<(String, String)> {
+    let wanted = parameter(set);
+    let found = metadata
+        .global_parameters()
+        .find(|(name, _)| *name == wanted);
+    found
+        .map(|(_, value)| entries_in(value))
+        .unwrap_or_default()
+}
+
+/// Returns the entries of a record, each as its vhost and its description.
+fn entries_in(record: &PolicyValue) -> BTreeSet<(String, String)> {
+    let PolicyValue::List(entries) = record else {
         return BTreeSet::new();
     };
     let text = |entry: &PolicyValue, key| Some(entry.get(key)?.as_text()?.to_owned());
@@ -40,8 +55,11 @@ fn entry_of(loss: &Loss) -> (String, String) {
 
 /// Returns the vhost and the description of each spent entry that the applied files still have.
 pub fn spent_consents(metadata: &Metadata) -> BTreeSet<(String, String)> {
-    let owners = [FileOwner::Broker, FileOwner::Client].into_iter();
-    owners.flat_map(|own| recorded(metadata, own)).collect()
+    let prefix = format!("{FILE_REVISIONS_PREFIX}{SPENT_CONSENTS}");
+    let records = metadata
+        .global_parameters()
+        .filter(|(name, _)| name.starts_with(&prefix));
+    records.flat_map(|(_, value)| entries_in(value)).collect()
 }
 
 impl DesiredState {
@@ -55,7 +73,7 @@ impl DesiredState {
         metadata: &Metadata,
         owner: FileOwner,
     ) -> (Vec<Loss>, Vec<Warning>) {
-        let record = recorded(metadata, owner);
+        let record = recorded(metadata, &self.set_id(owner));
         let is_spent =
             |loss: &Loss| record.contains(&entry_of(loss)) || loss.has_taken_place(metadata);
         let (spent, valid): (Vec<_>, _) = self.consents().cloned().partition(is_spent);
@@ -82,7 +100,8 @@ impl DesiredState {
         (before, after): (&Metadata, &Metadata),
         owner: FileOwner,
     ) -> Option<MetadataChange> {
-        let old = recorded(before, owner);
+        let set = self.set_id(owner);
+        let old = recorded(before, &set);
         // Several clients may apply files of their own, each for the vhosts that it names.
         let is_foreign = |(vhost, _): &&(String, String)| {
             owner == FileOwner::Client && !self.creates_vhost(&vhost.as_str().into())
@@ -110,7 +129,7 @@ impl DesiredState {
             )
         });
         Some(MetadataChange::SetGlobalParameter {
-            name: parameter(owner).into(),
+            name: parameter(&set).into(),
             value: PolicyValue::List(entries.collect()),
         })
     }

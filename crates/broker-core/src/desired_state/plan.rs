@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use super::sets::has_fields;
 use super::{DesiredState, displaced, entries, has_only_name, prune};
 use crate::definitions::{
     Definitions, ImportError, ImportNote, ImportProgress, ImportedObject, ParameterDefinition,
     PolicyDefinition, UserDefinition, VhostDefinition,
 };
 use crate::metadata::{
-    Destination, FileChanges, FileObject, FileOwner, Limits, Metadata, MetadataChange,
-    MetadataEvent, ParameterAuthor, PolicyPlan, UserRecord, is_standard_exchange,
-    keep_last_reconfigurations,
+    Destination, EntryState, Feature, FileChanges, FileDefaults, FileObject, FileOwner, FilePolicy,
+    Limits, Metadata, MetadataChange, MetadataEvent, ParameterAuthor, PolicyPlan, SetId,
+    UserRecord, keep_last_reconfigurations,
 };
-use crate::names::{UserName, VhostName};
+use crate::names::{NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy::PolicyScope;
 use crate::policy_value::PolicyValue;
 use crate::refusal::Refusal;
@@ -34,10 +35,20 @@ pub struct FilePlan {
     pub kept: Vec<ImportNote>,
     /// Those of them that are bindings, and wait for an external exchange or queue.
     pub waiting: Vec<ImportNote>,
-    /// The number of existing objects that would be adopted.
+    /// The objects that would be pruned, but may be those of other files. That needs consent.
+    pub doubtful: Vec<ImportNote>,
+    /// The number of existing objects that would be adopted, or move here from another set.
     pub adopted: usize,
     /// The metadata after the change.
     pub after: Metadata,
+}
+
+impl FilePlan {
+    /// Returns whether the change only notes which objects the files have entries for.
+    pub fn changes_only_records(&self) -> bool {
+        let change = self.change.as_ref();
+        self.adopted == 0 && change.is_some_and(|change| change.parts().is_empty())
+    }
 }
 
 /// One object that would change.
@@ -57,6 +68,11 @@ pub(super) struct Planner {
     pub(super) kept: Vec<ImportNote>,
     /// The objects that have been removed.
     pub(super) removed: Vec<FileObject>,
+    /// The objects of the set that stay, although the files do not name them.
+    pub(super) spared: BTreeSet<FileObject>,
+    /// Those of them that have had an entry until now.
+    pub(super) left: Vec<FileObject>,
+    pub(super) doubtful: Vec<ImportNote>,
     progress: ImportProgress,
     changes: Vec<MetadataChange>,
     events: Vec<MetadataEvent>,
@@ -76,7 +92,7 @@ impl Planner {
 impl DesiredState {
     /// Plans the change that applies these files for `owner`. The broker's own policies and links are
     /// read-only over HTTP, and are removed when its files no longer name them. Those of a client are
-    /// ordinary ones.
+    /// ordinary ones. The files must have no [`conflict`](Self::conflict).
     ///
     /// # Errors
     /// The first object that would be refused.
@@ -86,17 +102,21 @@ impl DesiredState {
         owner: FileOwner,
         hash: HashPassword,
     ) -> Result<FilePlan, Box<ImportError>> {
-        let named = self.named_objects();
+        self.check_set(metadata).map_err(unnamed_error)?;
+        let (named, set) = (self.named_objects(), self.set_id(owner));
         let mut planner = Planner {
             after: metadata.clone(),
             kept: Vec::new(),
             removed: Vec::new(),
+            spared: BTreeSet::new(),
+            left: Vec::new(),
+            doubtful: Vec::new(),
             progress: ImportProgress::new(Default::default()),
             changes: Vec::new(),
             events: Vec::new(),
         };
         // Removals come first, so that a renamed queue fits under a limit on queues.
-        prune::remove_unnamed(self, &named, owner, &mut planner)?;
+        prune::remove_unnamed(self, &named, &set, &mut planner)?;
         self.change_arguments(&mut planner)?;
         let mut definitions = self.definitions_for(&planner.after, owner, hash);
         let waiting = self.take_waiting_bindings(&mut definitions, &planner.after);
@@ -118,12 +138,16 @@ impl DesiredState {
         for change in early {
             planner.add(change)?;
         }
-        self.add_policies(owner, &mut planner)?;
+        self.add_policies(&named, &set, &mut planner)?;
         for mut change in late {
-            if let (MetadataChange::SetParameter { author, .. }, FileOwner::Broker) =
-                (&mut change, owner)
-            {
-                *author = ParameterAuthor::PolicyFiles;
+            match (&mut change, &self.objects.surroundings.policymaker) {
+                (MetadataChange::SetParameter { author, .. }, _) if owner == FileOwner::Broker => {
+                    *author = ParameterAuthor::PolicyFiles;
+                }
+                (MetadataChange::DeclareQueue(wanted), Some(policymaker)) => {
+                    wanted.user = Some(policymaker.user.clone());
+                }
+                _ => {}
             }
             planner.add(change)?;
         }
@@ -137,8 +161,21 @@ impl DesiredState {
         let adopted = self.adopted(&named, metadata, owner);
         Ok(FilePlan {
             waiting,
-            ..planner.finish(metadata, owner, (named, adopted))
+            ..planner.finish(self, metadata, &set, (named, adopted))
         })
+    }
+
+    fn check_set(&self, metadata: &Metadata) -> Result<(), Refusal> {
+        let file = self.objects.surroundings.file_names.first();
+        if file.is_some_and(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(Refusal::NameTooLong {
+                what: "policy file".into(),
+            });
+        }
+        if self.objects.name.is_some() {
+            metadata.require_feature(Feature::SafeDefaults, "a policy file with a `name`")?;
+        }
+        Ok(())
     }
 
     /// Gives the existing queues that ask for it the arguments of the files.
@@ -215,18 +252,17 @@ impl DesiredState {
         }
         // A vhost that is named only for the sake of its policies is somebody else's.
         let defined_vhosts = self.vhosts_with_objects(named);
-        let users = objects.definitions.users.iter().flatten();
-        let references = users.filter(|own| own.tags.is_none());
-        let references = references.map(|own| FileObject::User(UserName::new(&own.name)));
-        let references = BTreeSet::from_iter(references.chain(objects.external.iter().cloned()));
+        let (defined, set) = (self.defined_objects(), self.set_id(owner));
         let is_adopted = |object: &&FileObject| {
-            let is_defined = match object {
-                FileObject::Vhost(name) => defined_vhosts.contains(name),
-                FileObject::Exchange(_, name) => !is_standard_exchange(name.as_str()),
-                _ => true,
+            let is_unclaimed = || {
+                metadata
+                    .set_entry(object)
+                    .is_none_or(|entry| entry.set == set)
             };
+            let is_defined = defined.contains(*object)
+                || matches!(object, FileObject::Vhost(name) if defined_vhosts.contains(name) && self.creates_vhost(name) && is_unclaimed());
             is_defined
-                && !references.contains(object)
+                && objects.surroundings.shows(object)
                 && needs_record(object, owner)
                 && metadata.has_object(object)
                 && metadata.owner_of(object).is_none()
@@ -247,22 +283,57 @@ impl DesiredState {
         filled.chain(described).collect()
     }
 
+    /// Returns the read-only policies and defaults of all sets, once these files have been applied.
+    fn all_file_policies(
+        &self,
+        named: &BTreeSet<FileObject>,
+        set: &SetId,
+        planner: &Planner,
+    ) -> (Vec<FilePolicy>, Vec<FileDefaults>) {
+        let (mut policies, mut defaults) = (self.policies.clone(), self.defaults.clone());
+        let metadata = &planner.after;
+        for object in metadata.read_only_objects() {
+            let stays = planner.spared.contains(&object)
+                || metadata
+                    .set_entry(&object)
+                    .is_some_and(|entry| entry.set != *set);
+            if !stays || named.contains(&object) {
+                continue;
+            }
+            match &object {
+                FileObject::Policy(vhost, scope, name) => {
+                    let stored = metadata.vhost(vhost).ok();
+                    let stored = stored.and_then(|found| found.policies(*scope).find(name));
+                    policies.extend(stored.map(|policy| FilePolicy {
+                        vhost: vhost.clone(),
+                        scope: *scope,
+                        policy: policy.form(),
+                    }));
+                }
+                FileObject::Defaults(vhost) => {
+                    defaults.extend(metadata.fields_of(&object).map(|definition| FileDefaults {
+                        vhost: vhost.clone(),
+                        definition,
+                    }));
+                }
+                _ => {}
+            }
+        }
+        (policies, defaults)
+    }
+
     fn add_policies(
         &self,
-        owner: FileOwner,
+        named: &BTreeSet<FileObject>,
+        set: &SetId,
         planner: &mut Planner,
     ) -> Result<(), Box<ImportError>> {
-        if owner == FileOwner::Broker {
-            if planner
-                .after
-                .has_file_policies(&self.policies, &self.defaults)
-            {
+        if set.owner == FileOwner::Broker {
+            let (policies, defaults) = self.all_file_policies(named, set, planner);
+            if planner.after.has_file_policies(&policies, &defaults) {
                 return Ok(());
             }
-            return planner.add(MetadataChange::ReplaceFilePolicies {
-                policies: self.policies.clone(),
-                defaults: self.defaults.clone(),
-            });
+            return planner.add(MetadataChange::ReplaceFilePolicies { policies, defaults });
         }
         for own in &self.defaults {
             let current = planner
@@ -292,7 +363,18 @@ impl DesiredState {
             complete_user(user, password.map(|text| text.0.as_str()), metadata, hash);
         }
         if let Some(vhosts) = &mut definitions.vhosts {
-            vhosts.retain_mut(|vhost| complete_vhost(vhost, metadata, owner));
+            vhosts.retain_mut(|vhost| {
+                let object = FileObject::Vhost(VhostName::new(&vhost.name));
+                let decides = metadata.set_entry(&object).is_some_and(|entry| {
+                    let had_fields =
+                        entry.state == EntryState::Defined && self.may_have_written(&entry);
+                    entry.set == self.set_id(owner)
+                        && metadata.is_created_by(&object, &entry)
+                        && self.objects.surroundings.shows(&object)
+                        && (had_fields || has_fields(vhost))
+                });
+                complete_vhost(vhost, metadata, decides)
+            });
         }
         for own in self.policies.iter().filter(|_| owner == FileOwner::Client) {
             let (vhost, form) = (Some(own.vhost.clone()), own.policy.clone());
@@ -350,15 +432,15 @@ fn complete_user(
     add_stored_limits(&mut user.limits, metadata.user_limits(&name));
 }
 
-/// Returns whether a vhost has to be set. A field that is left out goes back to its default only in a
-/// vhost that these files have created.
-fn complete_vhost(vhost: &mut VhostDefinition, metadata: &Metadata, owner: FileOwner) -> bool {
+/// Returns whether a vhost has to be set. A field that is left out goes back to its default only if
+/// the files decide: they have created the vhost, and have or had some of its fields.
+fn complete_vhost(vhost: &mut VhostDefinition, metadata: &Metadata, decides: bool) -> bool {
     let name = VhostName::new(&vhost.name);
     let Ok(stored) = metadata.vhost(&name) else {
         return true;
     };
     add_stored_limits(&mut vhost.limits, Some(stored.limits()));
-    if metadata.owner_of(&FileObject::Vhost(name)) == Some(owner) {
+    if decides {
         return true;
     }
     if has_only_name(vhost) {
@@ -394,10 +476,12 @@ fn add_stored_limits(wanted: &mut Option<PolicyValue>, stored: Option<&Limits>) 
 impl Planner {
     fn finish(
         mut self,
+        state: &DesiredState,
         before: &Metadata,
-        owner: FileOwner,
+        set: &SetId,
         (named, adopted): (BTreeSet<FileObject>, Vec<FileObject>),
     ) -> FilePlan {
+        let owner = set.owner;
         self.kept.extend(self.progress.into_report().skipped);
         keep_last_reconfigurations(&mut self.events);
         let candidates = named.iter().filter(|_| !self.changes.is_empty());
@@ -406,11 +490,19 @@ impl Planner {
             .filter(|object| !matches!(object, FileObject::Policy(..)))
             .filter_map(|object| object_change(object, before, &self.after));
         let objects = objects.collect();
-        let is_created = |own: &&FileObject| needs_record(own, owner) && !before.has_object(own);
-        let created = candidates.filter(is_created).cloned().collect();
-        let adopted_count = adopted.len();
-        let change = match (&self.changes[..], adopted_count) {
-            ([], 0) => None,
+        let defined = state.defined_objects();
+        let is_created = |object: &&FileObject| {
+            let is_wanted = matches!(object, FileObject::Vhost(_) | FileObject::User(_))
+                || defined.contains(*object);
+            is_wanted && needs_record(object, owner) && !before.has_object(object)
+        };
+        let created = Vec::from_iter(candidates.filter(is_created).cloned());
+        let gained = BTreeSet::from_iter(created.iter().chain(&adopted));
+        let (records, moved) = state.set_changes((before, &self.after), set, &gained, self.left);
+        let has_records = !records.is_empty() && before.has_feature(Feature::SafeDefaults);
+        let adopted_count = adopted.len() + moved;
+        let change = match (&self.changes[..], adopted.len(), has_records) {
+            ([], 0, false) => None,
             _ => Some(MetadataChange::ApplyFiles(FileChanges {
                 sequence: before.file_sequence(),
                 deletion_round: None,
@@ -418,6 +510,7 @@ impl Planner {
                 changes: self.changes,
                 created,
                 adopted,
+                set: has_records.then(|| Box::new(records)),
             })),
         };
         let mut policies = before.policy_plan(&self.after, &self.events);
@@ -429,6 +522,7 @@ impl Planner {
             policies,
             kept: self.kept,
             waiting: Vec::new(),
+            doubtful: self.doubtful,
             adopted: adopted_count,
             after: self.after,
         }

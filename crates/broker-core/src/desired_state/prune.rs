@@ -1,6 +1,7 @@
-//! Removes the objects that files have created and no longer name.
+//! Removes the objects that a set has created and no longer names, and reports those that stay.
 //!
-//! An object that still holds something of a client is kept and reported, because that would go with it.
+//! An object that still holds something of a client or of another set is kept, because that would go
+//! with it. So is one that is on its way to another set.
 
 use std::collections::BTreeSet;
 
@@ -8,45 +9,52 @@ use super::DesiredState;
 use super::plan::Planner;
 use crate::definitions::{ImportError, ImportNote, ImportedObject};
 use crate::metadata::{
-    Destination, FileObject, FileOwner, Metadata, MetadataChange, ParameterAuthor,
-    QueueDeleteReason, Vhost, is_standard_exchange,
+    Destination, EntryState, FileObject, FileOwner, Metadata, MetadataChange, QueueDeleteReason,
+    SetEntry, SetId, Vhost, is_standard_exchange,
 };
 use crate::policy::{PolicyOrigin, PolicyScope};
 use crate::policy_value::PolicyValue;
 
 const NOT_PRUNED: &str =
     "the files have created it and no longer name it; delete it, or set `prune: true`";
+const NOT_CREATED: &str = "its entry was removed, but it stays, because it existed before the files; \
+    delete it, or apply the entry once more with `adopt: true` and then prune it";
+const NOT_COVERED: &str = "its entry was removed, but files without a `name` prune only in the vhosts \
+    that they name, and users only if they have `users`; delete it, or give each team's files a `name`";
+const MAY_HAVE_MOVED: &str =
+    "it is not pruned, because it may have moved to a file that has an error; correct that file";
 
 impl DesiredState {
     /// Returns whether the broker's files would remove anything that they have created.
     pub fn removes_any(&self, metadata: &Metadata) -> bool {
-        let named = self.named_objects();
-        let owned = metadata
-            .file_objects(FileOwner::Broker)
-            .filter(|_| self.objects.prune);
-        let mut all = read_only_objects(metadata).chain(owned.cloned());
-        all.any(|object| !named.contains(&object))
+        self.any_unnamed(metadata, |object, entry| {
+            metadata.is_read_only(object)
+                || (self.objects.prune && metadata.is_created_by(object, entry))
+        })
     }
 
-    /// Returns whose files these probably are: the broker's, if those define anything in their vhosts.
-    pub fn likely_owner(&self, metadata: &Metadata) -> FileOwner {
-        let named = self.named_objects();
-        let mut all =
-            read_only_objects(metadata).chain(metadata.file_objects(FileOwner::Broker).cloned());
-        let is_shared = |object: FileObject| {
-            named.contains(&object.vhost().cloned().map_or(object, FileObject::Vhost))
-        };
-        if all.any(is_shared) {
-            FileOwner::Broker
-        } else {
-            FileOwner::Client
-        }
+    /// Returns whether the broker's files keep anything for the sake of the sets beside them.
+    pub fn spares_any(&self, metadata: &Metadata) -> bool {
+        let surroundings = &self.objects.surroundings;
+        self.any_unnamed(metadata, |object, _| {
+            surroundings.wanted.contains(object) || surroundings.may_be_in_faulty_file(object)
+        })
     }
 
-    /// Several clients may apply files of their own, so each prunes only in the vhosts that it names, and
-    /// users only if it has a list of them.
-    fn covers(&self, object: &FileObject, named: &BTreeSet<FileObject>, owner: FileOwner) -> bool {
-        owner == FileOwner::Broker
+    fn any_unnamed(
+        &self,
+        metadata: &Metadata,
+        test: impl Fn(&FileObject, &SetEntry) -> bool,
+    ) -> bool {
+        let named = self.named_objects();
+        let recorded = metadata.objects_of_set(&self.set_id(FileOwner::Broker));
+        (recorded.iter()).any(|(object, entry)| !named.contains(object) && test(object, entry))
+    }
+
+    /// The files of a shared set prune only in the vhosts that they name, and users only if they have a
+    /// list of them.
+    fn covers(&self, object: &FileObject, named: &BTreeSet<FileObject>, set: &SetId) -> bool {
+        !set.is_shared()
             || match object.vhost() {
                 Some(vhost) => named.contains(&FileObject::Vhost(vhost.clone())),
                 None => self.objects.definitions.users.is_some(),
@@ -54,68 +62,74 @@ impl DesiredState {
     }
 }
 
-/// Returns the policies, defaults and links of the broker's files, which cannot be changed over HTTP.
-fn read_only_objects(metadata: &Metadata) -> impl Iterator<Item = FileObject> {
-    metadata.vhosts().flat_map(|vhost| {
-        let name = || vhost.name().clone();
-        let policies = [PolicyScope::User, PolicyScope::Operator]
-            .into_iter()
-            .flat_map(move |scope| {
-                let of_files = vhost
-                    .policies(scope)
-                    .iter()
-                    .filter(|own| own.origin == PolicyOrigin::File);
-                of_files.map(move |own| FileObject::Policy(name(), scope, own.name.as_ref().into()))
-            });
-        let defaults =
-            (vhost.defaults_origin() == PolicyOrigin::File).then(|| FileObject::Defaults(name()));
-        let links = vhost
-            .parameters()
-            .filter(|own| own.author == ParameterAuthor::PolicyFiles);
-        let links =
-            links.map(move |own| FileObject::Link(name(), own.component.clone(), own.name.clone()));
-        policies.chain(defaults).chain(links)
-    })
-}
-
 pub(super) fn remove_unnamed(
     state: &DesiredState,
     named: &BTreeSet<FileObject>,
-    owner: FileOwner,
+    set: &SetId,
     planner: &mut Planner,
 ) -> Result<(), Box<ImportError>> {
-    // `ReplaceFilePolicies` removes the other read-only objects.
-    let links = read_only_objects(&planner.after)
-        .filter(|object| owner == FileOwner::Broker && matches!(object, FileObject::Link(..)));
-    let owned = planner.after.file_objects(owner).rev();
-    let owned = owned.filter(|object| state.covers(object, named, owner));
-    let all = links
-        .map(|link| (link, true))
-        .chain(owned.map(|object| (object.clone(), state.objects.prune)));
-    for (object, is_pruned) in Vec::from_iter(all.filter(|(object, _)| !named.contains(object))) {
-        let Some(change) = removal(&object, &planner.after) else {
+    let surroundings = &state.objects.surroundings;
+    for (object, entry) in planner.after.objects_of_set(set).into_iter().rev() {
+        let metadata = &planner.after;
+        if named.contains(&object) || !surroundings.shows(&object) || !metadata.has_object(&object)
+        {
             continue;
-        };
-        match if is_pruned {
-            obstacle(&object, &planner.after)
+        }
+        let is_covered = state.covers(&object, named, set);
+        let is_created = metadata.is_created_by(&object, &entry);
+        let is_from_here = state.has_written(&entry) && (is_covered || entry.file.is_some());
+        if !(is_from_here || (is_covered && is_created)) {
+            continue;
+        }
+        let is_moving = surroundings.wanted.contains(&object);
+        let reason = if surroundings.may_be_in_faulty_file(&object) {
+            Some(MAY_HAVE_MOVED)
+        } else if !is_created {
+            Some(NOT_CREATED)
+        } else if !is_covered {
+            Some(NOT_COVERED)
+        } else if state.objects.prune || metadata.is_read_only(&object) {
+            obstacle(&object, set, metadata)
         } else {
             Some(NOT_PRUNED)
-        } {
-            Some(reason) => planner.kept.push(ImportNote {
-                object: ImportedObject::of_file_object(&object),
-                reason: reason.to_owned(),
-            }),
-            None => {
-                planner.add(change)?;
-                planner.removed.push(object);
+        };
+        let note = |reason: &str| ImportNote {
+            object: ImportedObject::of_file_object(&object),
+            reason: reason.to_owned(),
+        };
+        if is_moving || reason.is_some() {
+            planner.kept.extend(reason.filter(|_| !is_moving).map(note));
+            if is_from_here && entry.state != EntryState::Removed {
+                planner.left.push(object.clone());
             }
+            planner.spared.insert(object);
+        } else if let Some(change) = removal(&object, metadata) {
+            if set.is_shared() {
+                let doubt = doubt(&object, &entry, is_from_here);
+                planner.doubtful.extend(doubt.as_deref().map(note));
+            }
+            planner.add(change)?;
+            planner.removed.push(object);
         }
     }
     Ok(())
 }
 
+/// Returns why an object of the shared set may be that of other people.
+fn doubt(object: &FileObject, entry: &SetEntry, is_from_here: bool) -> Option<String> {
+    let why = match (&entry.file, is_from_here) {
+        (Some(file), false) => format!("the file {file:?} has defined it"),
+        (None, false) => "it is unknown which file has defined it".to_owned(),
+        (_, true) if matches!(object, FileObject::User(_)) => {
+            "other files without a `name` may need it".to_owned()
+        }
+        (_, true) => return None,
+    };
+    Some(format!("it would be pruned, but {why}"))
+}
+
 /// Returns why an object must stay. Everything in it that may be pruned has been.
-fn obstacle(object: &FileObject, metadata: &Metadata) -> Option<&'static str> {
+fn obstacle(object: &FileObject, set: &SetId, metadata: &Metadata) -> Option<&'static str> {
     const BOUND: &str =
         "it is not pruned, because it has bindings that the files have not created; unbind them";
     let vhost = metadata.vhost(object.vhost()?).ok()?;
@@ -129,14 +143,14 @@ fn obstacle(object: &FileObject, metadata: &Metadata) -> Option<&'static str> {
         FileObject::Vhost(_) if vhost.record().protected_from_deletion => {
             Some("it is not pruned, because it is protected from deletion")
         }
-        FileObject::Vhost(_) => has_contents(vhost, metadata).then_some(
+        FileObject::Vhost(_) => has_contents(vhost, set, metadata).then_some(
             "it is not pruned, because it has objects that the files have not created; delete them",
         ),
         _ => None,
     }
 }
 
-fn has_contents(vhost: &Vhost, metadata: &Metadata) -> bool {
+fn has_contents(vhost: &Vhost, set: &SetId, metadata: &Metadata) -> bool {
     let scopes = [PolicyScope::User, PolicyScope::Operator].into_iter();
     let mut policies = scopes.flat_map(|scope| vhost.policies(scope).iter());
     vhost.queues().any(|own| !own.is_default_dead_letter_queue)
@@ -148,6 +162,9 @@ fn has_contents(vhost: &Vhost, metadata: &Metadata) -> bool {
         || metadata
             .permissions()
             .any(|(_, own, _)| own == vhost.name())
+        || metadata
+            .set_entries()
+            .any(|(object, entry)| entry.set != *set && object.vhost() == Some(vhost.name()))
 }
 
 /// Returns the change that removes an object, unless it is gone.
@@ -165,23 +182,8 @@ fn removal(object: &FileObject, metadata: &Metadata) -> Option<MetadataChange> {
             vhost,
             exchange: Some(exchange),
         },
-        // The broker's own files may have taken these over.
-        O::Defaults(vhost)
-            if metadata.vhost(&vhost).ok()?.defaults_origin() == PolicyOrigin::File =>
-        {
-            return None;
-        }
-        O::Policy(vhost, scope, name)
-            if metadata
-                .vhost(&vhost)
-                .ok()?
-                .policies(scope)
-                .find(&name)?
-                .origin
-                == PolicyOrigin::File =>
-        {
-            return None;
-        }
+        // `ReplaceFilePolicies` removes these.
+        O::Defaults(_) | O::Policy(..) if metadata.is_read_only(object) => return None,
         O::Defaults(vhost) => C::SetVhostDefaults {
             vhost,
             definition: PolicyValue::Map(Vec::new()),

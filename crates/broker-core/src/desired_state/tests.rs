@@ -1,5 +1,7 @@
 //! Tests of planning, pruning and consent, on files that are given as JSON.
 
+mod sets;
+
 use serde_json::{Value, json};
 
 use super::*;
@@ -145,7 +147,7 @@ fn without_pruning_and_with_other_arguments_a_queue_is_only_reported() {
     );
     state.objects.prune = false;
     let found = plan(&metadata, &state);
-    assert_eq!(found.change, None);
+    assert!(found.changes_only_records());
     assert_eq!(
         Vec::from_iter(found.kept.into_iter().map(|note| note.object.name)),
         ["r", "q"]

@@ -131,7 +131,7 @@ pub enum MetadataEvent {
     },
     /// A cluster-wide parameter was set.
     GlobalParameterSet { name: Box<str>, created: bool },
-    /// Policy files have adopted existing objects.
+    /// Policy files have adopted existing objects, or changed which set an object belongs to.
     ObjectsAdopted,
     /// A cluster-wide parameter was deleted.
     GlobalParameterCleared { name: Box<str> },

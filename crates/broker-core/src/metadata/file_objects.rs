@@ -10,6 +10,7 @@ use amqp::Table;
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 
+use super::file_sets::{SetChanges, SetRecords};
 use super::record::{Binding, Destination};
 use super::{Metadata, MetadataChange, MetadataEvent};
 use crate::names::{ExchangeName, QueueName, UserName, VhostName};
@@ -21,7 +22,7 @@ use crate::refusal::Result;
 /// revisions. They describe these nodes, so they are neither listed nor exported.
 pub const FILE_REVISIONS_PREFIX: &str = "sluicemq_file_revisions.";
 
-/// Whose files have created an object. Each prunes only its own.
+/// How policy files reach the broker. Each owner has its own sets of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileOwner {
@@ -112,6 +113,9 @@ pub struct FileChanges {
     /// The existing objects that count as created by them from now on, unless other files have done so.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub adopted: Vec<FileObject>,
+    /// Which objects belong to their set from now on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub set: Option<Box<SetChanges>>,
 }
 
 /// What the metadata records about policy files.
@@ -119,7 +123,9 @@ pub struct FileChanges {
 pub(super) struct FileRecords {
     sequence: u64,
     #[serde(with = "as_pairs")]
-    owners: BTreeMap<FileObject, FileOwner>,
+    pub(super) owners: BTreeMap<FileObject, FileOwner>,
+    #[serde(default, skip_serializing_if = "SetRecords::is_empty")]
+    pub(super) sets: SetRecords,
 }
 
 impl FileRecords {
@@ -284,7 +290,12 @@ impl Metadata {
                     .or_insert(wanted.owner);
             }
         }
-        events.extend((!wanted.adopted.is_empty()).then_some(MetadataEvent::ObjectsAdopted));
+        if let Some(changes) = &wanted.set {
+            after.apply_set_changes(wanted.owner, changes);
+        }
+        if !wanted.adopted.is_empty() || wanted.set.is_some() {
+            events.push(MetadataEvent::ObjectsAdopted);
+        }
         after.files.sequence += 1;
         *self = after;
         keep_last_reconfigurations(events);
@@ -294,7 +305,7 @@ impl Metadata {
     /// Ends the records of the objects that these events have removed.
     pub(super) fn forget_file_objects(&mut self, events: &[MetadataEvent]) {
         use MetadataEvent as E;
-        if self.files.owners.is_empty() {
+        if self.files.owners.is_empty() && self.files.sets.entries.is_empty() {
             return;
         }
         let mut may_have_removed_others = false;
@@ -316,11 +327,15 @@ impl Metadata {
                 }
             };
             self.files.owners.remove(&object);
+            self.files.sets.entries.remove(&object);
         }
         if may_have_removed_others {
             let mut owners = std::mem::take(&mut self.files.owners);
             owners.retain(|object, _| self.has_object(object));
             self.files.owners = owners;
+            let mut entries = std::mem::take(&mut self.files.sets.entries);
+            entries.retain(|object, _| self.has_object(object));
+            self.files.sets.entries = entries;
         }
     }
 }
@@ -357,21 +372,24 @@ pub(crate) fn keep_last_reconfigurations(events: &mut Vec<MetadataEvent>) {
 }
 
 /// Stores a map as a list of pairs, because the keys of a JSON object must be strings.
-mod as_pairs {
-    use serde::{Deserialize, Deserializer, Serializer};
+pub(super) mod as_pairs {
+    use std::collections::BTreeMap;
 
-    use super::{BTreeMap, FileObject, FileOwner};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    type Owners = BTreeMap<FileObject, FileOwner>;
-
-    pub(super) fn serialize<S: Serializer>(
-        owners: &Owners,
+    pub(crate) fn serialize<K: Serialize, V: Serialize, S: Serializer>(
+        map: &BTreeMap<K, V>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(owners)
+        serializer.collect_seq(map)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(source: D) -> Result<Owners, D::Error> {
-        Vec::<(FileObject, FileOwner)>::deserialize(source).map(Owners::from_iter)
+    pub(crate) fn deserialize<'de, K, V, D>(source: D) -> Result<BTreeMap<K, V>, D::Error>
+    where
+        K: Deserialize<'de> + Ord,
+        V: Deserialize<'de>,
+        D: Deserializer<'de>,
+    {
+        Vec::<(K, V)>::deserialize(source).map(BTreeMap::from_iter)
     }
 }

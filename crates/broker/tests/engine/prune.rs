@@ -24,6 +24,7 @@ async fn a_message_that_arrives_after_the_plan_keeps_all_queues() {
             changes: queues[..count].iter().copied().map(remove).collect(),
             created: Vec::new(),
             adopted: Vec::new(),
+            set: None,
         };
         let applied = broker
             .apply_files_if_empty(changes, &queues[..count], None)

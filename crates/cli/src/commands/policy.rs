@@ -7,6 +7,7 @@
 mod change;
 mod plan;
 mod rabbitmq;
+mod sets;
 mod setting_table;
 
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ use broker_core::settings::QueueKind;
 use clap::{Args, Subcommand};
 use management_api::{QueueSettings, SettingHints, api_path};
 use serde_json::json;
-use settings::{DeclaredLink, LinkFile, PolicyFiles, SettingsError};
+use settings::{DeclaredLink, LinkFile, PolicyFiles};
 
 pub(super) use self::change::{Change, plan_lines};
 use self::plan::{FailOn, Owner};
@@ -44,11 +45,11 @@ pub(crate) enum Policy {
     Plan {
         #[command(flatten)]
         file: FileArgument,
-        /// How the files will reach the broker [default: `broker` if its files define
-        /// something in the same virtual hosts].
+        /// How the files will reach the broker [default: `broker` if it has a set of this name
+        /// or, without a name, files for the same virtual hosts].
         #[arg(long)]
         owner: Option<Owner>,
-        /// Exit with code 65 if stored messages would be destroyed without consent in the files.
+        /// Exit with code 65 if the change needs a consent that the files do not give.
         #[arg(long)]
         fail_on_loss: bool,
         /// Exit with code 65 if there is a warning.
@@ -63,7 +64,7 @@ pub(crate) enum Policy {
         /// virtual hosts that it names and in --vhost.
         #[arg(long)]
         prune: bool,
-        /// Apply the file even if that destroys stored messages.
+        /// Apply the file even if that destroys stored messages, or prunes what other files may need.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -95,7 +96,8 @@ pub(crate) enum Policy {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgument {
-    /// Policy file (FILE.d next to it is read too), or a directory of *.yaml and *.yml files.
+    /// Policy file (FILE.d next to it is read too), or a directory of *.yaml and *.yml files. Files
+    /// with the same `name` are a set, and each set succeeds or fails by itself.
     file: PathBuf,
 }
 
@@ -116,44 +118,32 @@ impl Policy {
                     loss: *fail_on_loss,
                     warning: *fail_on_warning,
                 };
-                plan::plan(context, file, read(file)?, *owner, fail_on)
+                sets::for_each(context, file, |files| {
+                    plan::plan(context, file, files, *owner, fail_on)
+                })
             }
             Self::Apply {
                 file: FileArgument { file },
                 prune,
                 accept_loss,
-            } => apply(context, file, *prune, *accept_loss),
+            } => sets::for_each(context, file, |files| {
+                apply(context, file, files, *prune, *accept_loss)
+            }),
             Self::Drift {
                 file: FileArgument { file },
                 owner,
-            } => match read(file)? {
-                files if !is_sluicemq(context)? => rabbitmq::drift(context, file, &files),
-                files => plan::drift(context, file, files, *owner),
-            },
+            } => sets::for_each(context, file, |files| {
+                if is_sluicemq(context)? {
+                    plan::drift(context, file, files, *owner)
+                } else {
+                    rabbitmq::drift(context, file, &files)
+                }
+            }),
             Self::Accept { id } => accept(context, id),
             Self::Export { from, adopt } => export(context, from.as_deref(), *adopt),
             Self::Why(queue) => why(context, queue),
         }
     }
-}
-
-/// Reads files that a broker will judge further.
-fn read(file: &Path) -> Result<PolicyFiles> {
-    report(file, settings::load_policies(file))
-}
-
-/// Returns the errors of the files, or prints their warnings.
-fn report(file: &Path, files: Result<PolicyFiles, SettingsError>) -> Result<PolicyFiles> {
-    let files = files.map_err(|error| {
-        let errors: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
-        Failure::new(EX_DATAERR, format!("{} is not valid", file.display()))
-            .why_each(errors)
-            .next_step("see config/policies.yaml for all supported keys")
-    })?;
-    for warning in &files.warnings {
-        print_error(&format!("warning: {}", escape::line(&warning.to_string())));
-    }
-    Ok(files)
 }
 
 fn link_errors(kind: LinkFile, link: &DeclaredLink) -> Vec<ParameterError> {
@@ -170,10 +160,22 @@ fn link_errors(kind: LinkFile, link: &DeclaredLink) -> Vec<ParameterError> {
 }
 
 fn check(context: &CommandContext, file: &Path, fails_on_warning: bool) -> Result<()> {
-    let files = settings::check_policies(file, &link_errors, QueueKind::Classic);
+    let found = settings::check_policy_sets(file, &link_errors, QueueKind::Classic);
+    let found = found.map_err(|error| sets::invalid(file, &error))?;
+    sets::run_each(context, file, found, |files| {
+        check_set(context, file, files, fails_on_warning)
+    })
+}
+
+fn check_set(
+    context: &CommandContext,
+    file: &Path,
+    files: PolicyFiles,
+    fails_on_warning: bool,
+) -> Result<()> {
     let PolicyFiles {
         state, warnings, ..
-    } = report(file, files)?;
+    } = files;
     if fails_on_warning && !warnings.is_empty() {
         return Err(plan::has_warnings(file, warnings.len()));
     }
@@ -187,8 +189,13 @@ fn check(context: &CommandContext, file: &Path, fails_on_warning: bool) -> Resul
     Ok(())
 }
 
-fn apply(context: &CommandContext, file: &Path, prune: bool, accepts_loss: bool) -> Result<()> {
-    let mut files = read(file)?;
+fn apply(
+    context: &CommandContext,
+    file: &Path,
+    mut files: PolicyFiles,
+    prune: bool,
+    accepts_loss: bool,
+) -> Result<()> {
     let prunes = prune || files.state.objects.prune;
     if prunes && !files.blank_files.is_empty() {
         let what = format!("cannot prune policies with {}", file.display());

@@ -40,7 +40,7 @@ pub struct SupersededFiles {
     pub accept_id: Option<String>,
 }
 
-/// How the broker differs from policy files that are valid.
+/// How the broker differs from a valid set of policy files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum FileDifferences {
     /// It is as they say.
@@ -58,7 +58,7 @@ pub enum FileDifferences {
 }
 
 /// The fault of a node whose policy files have been replaced by those of another.
-pub const POLICIES_SUPERSEDED: &str =
+const POLICIES_SUPERSEDED: &str =
     "another node has applied different policy files; give all nodes the same files";
 const LINKS_SUPERSEDED: &str =
     "another node has applied different shovels or upstreams; give all nodes the same files";
@@ -79,7 +79,7 @@ pub struct ReloadHandle {
     status: Arc<Mutex<ReloadStatus>>,
     settings: Arc<Mutex<Option<Value>>>,
     superseded: Arc<Mutex<SupersededFiles>>,
-    differences: Arc<Mutex<FileDifferences>>,
+    differences: Arc<Mutex<Vec<FileDifferences>>>,
 }
 
 /// The receiving end of a [`ReloadHandle`]: yields reload requests and publishes the status.
@@ -89,7 +89,7 @@ pub struct ReloadRequests {
     status: Arc<Mutex<ReloadStatus>>,
     settings: Arc<Mutex<Option<Value>>>,
     superseded: Arc<Mutex<SupersededFiles>>,
-    differences: Arc<Mutex<FileDifferences>>,
+    differences: Arc<Mutex<Vec<FileDifferences>>>,
 }
 
 /// Creates both ends of the reload channel.
@@ -121,11 +121,13 @@ impl ReloadHandle {
         if superseded.policies == FileAgreement::Superseded {
             status.policies.faults.push(POLICIES_SUPERSEDED.to_owned());
         }
-        if let FileDifferences::AwaitingConsent { id, losses } = self.differences() {
-            status.policies.faults.push(format!(
-                "the policy files wait for consent, because {}; correct them, or run `sluicectl policy accept {id}`",
-                first_of(&losses)
-            ));
+        for differences in self.differences() {
+            if let FileDifferences::AwaitingConsent { id, losses } = differences {
+                status.policies.faults.push(format!(
+                    "the policy files wait for consent, because {}; correct them, or run `sluicectl policy accept {id}`",
+                    first_of(&losses)
+                ));
+            }
         }
         if superseded.links == FileAgreement::Superseded {
             status
@@ -145,7 +147,7 @@ impl ReloadHandle {
         self.superseded.lock().clone()
     }
 
-    pub(crate) fn differences(&self) -> FileDifferences {
+    pub(crate) fn differences(&self) -> Vec<FileDifferences> {
         self.differences.lock().clone()
     }
 
@@ -185,9 +187,9 @@ impl ReloadRequests {
         *self.superseded.lock() = superseded;
     }
 
-    /// Replaces the differences from the policy files that the API reports. Returns the earlier ones.
-    pub fn set_differences(&self, differences: FileDifferences) -> FileDifferences {
-        std::mem::replace(&mut self.differences.lock(), differences)
+    /// Replaces the differences from each set of policy files that the API reports.
+    pub fn set_differences(&self, differences: Vec<FileDifferences>) {
+        *self.differences.lock() = differences;
     }
 
     /// Updates the status that the API reports.

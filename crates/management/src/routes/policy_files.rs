@@ -1,11 +1,13 @@
 //! Routes that plan and apply the policy files of a client, and that consent to a change of the
 //! broker's own. The body is what `settings` has read from the files.
 
+mod authorization;
+
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use broker_core::desired_state::DesiredState;
-use broker_core::metadata::{FileOwner, MetadataChange};
+use broker_core::metadata::{FileOwner, MetadataChange, SetId};
 use serde_json::{Value, json};
 
 use super::RouteTable;
@@ -31,7 +33,7 @@ const PLAN_QUERY: &[QueryParameter] = &[QueryParameter {
     name: "owner",
     json_type: "string",
     description: "`broker` to plan as the broker's own files, `client` as for `/policy-files/apply`. By \
-                  default `broker` if its files define something in the same vhosts.",
+                  default `broker` if it has a set of this name or, without a name, files for the same vhosts.",
 }];
 
 pub(super) fn paths() -> RouteTable {
@@ -59,18 +61,45 @@ fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedF
     })
 }
 
-async fn plan(query: ListQuery, State(api): State<Api>, body: RequestBody) -> Result<Json<Value>> {
-    let state = read_state(body).await?;
-    run_blocking(move || {
-        let owner = match query.get("owner") {
-            Some("broker") => FileOwner::Broker,
-            Some("client") => FileOwner::Client,
-            Some(_) => return Err(ApiError::bad_request("owner must be 'broker' or 'client'")),
-            None => state.likely_owner(&api.broker().metadata()),
-        };
-        Ok(Json(render_plan(&planned(&api, &state, owner)?, owner)))
-    })
-    .await
+/// Plans on behalf of the caller, who must be allowed to make every change.
+async fn authorized_plan(
+    api: &Api,
+    caller: &Caller,
+    mut state: DesiredState,
+    owner: FileOwner,
+) -> Result<PlannedFiles> {
+    authorization::restrict(api, caller, &mut state, owner).await?;
+    let shared = api.clone();
+    let files = run_blocking(move || planned(&shared, &state, owner)).await?;
+    // The broker applies its own files with its own authority.
+    if owner == FileOwner::Client {
+        authorization::authorize_plan(api, caller, &files.plan).await?;
+    }
+    Ok(files)
+}
+
+async fn plan(
+    caller: Caller,
+    query: ListQuery,
+    State(api): State<Api>,
+    body: RequestBody,
+) -> Result<Json<Value>> {
+    let mut state = read_state(body).await?;
+    let name = state.objects.name.clone();
+    let owner = match query.get("owner") {
+        Some("broker") => FileOwner::Broker,
+        Some("client") => FileOwner::Client,
+        Some(_) => return Err(ApiError::bad_request("owner must be 'broker' or 'client'")),
+        None if name.is_none() && !caller.is_administrator() => FileOwner::Client,
+        None => state.likely_owner(&api.broker().metadata()),
+    };
+    if owner == FileOwner::Broker && name.is_some() {
+        // These may be files that the broker still has without their name.
+        state.objects.surroundings.yielding.insert(None);
+    }
+    let files = authorized_plan(&api, &caller, state, owner).await?;
+    let set = SetId { owner, name };
+    run_blocking(move || Ok(Json(render_plan(&files, &set)))).await
 }
 
 /// Applies the files as one change, and returns its plan.
@@ -83,8 +112,16 @@ async fn apply(
     let state = read_state(body).await?;
     for _ in 0..ATTEMPTS_MAX {
         api.require_current_metadata().await?;
-        let (shared, state) = (api.clone(), state.clone());
-        let files = run_blocking(move || planned(&shared, &state, FileOwner::Client)).await?;
+        let files = authorized_plan(&api, &caller, state.clone(), FileOwner::Client).await?;
+        if !files.plan.doubtful.is_empty() && !flags.has(ACCEPT_LOSS) {
+            let mut losses = files.unaccepted_texts();
+            losses.truncate(LOSSES_LISTED_MAX);
+            return Err(ApiError::Precondition(format!(
+                "nothing was applied, because files without a `name` may be pruning what others need: \
+                 {}; consent with `accept_loss`",
+                losses.join("; ")
+            )));
+        }
         if !files.unaccepted.is_empty() && !flags.has(ACCEPT_LOSS) {
             let mut losses = files.unaccepted_texts();
             losses.truncate(LOSSES_LISTED_MAX);
@@ -99,7 +136,7 @@ async fn apply(
         {
             continue;
         }
-        return Ok(Json(render_plan(&files, FileOwner::Client)));
+        return Ok(Json(render_plan(&files, &state.set_id(FileOwner::Client))));
     }
     Err(ApiError::Unavailable(
         "other policy files are being applied, or a queue to be pruned is in use; try again"
@@ -133,7 +170,7 @@ async fn consent(
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn render_plan(files: &PlannedFiles, owner: FileOwner) -> Value {
+fn render_plan(files: &PlannedFiles, set: &SetId) -> Value {
     let objects = files.plan.objects.iter().map(|own| {
         let change = match own.exists {
             (false, _) => "add",
@@ -148,7 +185,10 @@ fn render_plan(files: &PlannedFiles, owner: FileOwner) -> Value {
         json!({"kind": own.object.kind, "vhost": own.object.vhost, "name": own.object.name, "reason": own.reason})
     });
     let mut plan = render::json(&files.plan.policies);
-    plan["owner"] = json!(owner);
+    plan["owner"] = json!(set.owner);
+    if let Some(name) = &set.name {
+        plan["set"] = json!(name);
+    }
     plan["objects"] = objects.collect();
     plan["kept"] = kept.collect();
     // The CSV output of every `sluicectl` has the keys in alphabetical order, so a new one must come last.

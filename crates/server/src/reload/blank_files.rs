@@ -15,8 +15,6 @@ pub(super) struct BlankFiles {
     configuration: Vec<PathBuf>,
     /// The blank ones among them.
     blank_configuration: Vec<BlankFile>,
-    /// The files that were blank when the policies were last accepted.
-    policy_placeholders: Vec<BlankFile>,
 }
 
 impl BlankFiles {
@@ -24,7 +22,6 @@ impl BlankFiles {
         Self {
             configuration: loaded.files.clone(),
             blank_configuration: loaded.blank_files.clone(),
-            policy_placeholders: Vec::new(),
         }
     }
 
@@ -66,10 +63,12 @@ impl BlankFiles {
         has_changed
     }
 
-    /// Accepts the policy files, unless a blank file may be why they lack something that is stored.
+    /// Accepts a set of policy files, unless a blank file may be why it lacks something that is stored.
+    /// `placeholders` are the files that were blank when the set was last accepted.
     pub(super) fn accept_policies(
-        &mut self,
+        &self,
         files: &PolicyFiles,
+        placeholders: &mut Vec<BlankFile>,
         settings: &Settings,
         metadata: &Metadata,
     ) -> Result<(), Vec<String>> {
@@ -81,13 +80,13 @@ impl BlankFiles {
         let errors: Vec<String> = blank
             .iter()
             .filter(|file| file.kind == FileKind::Policies || !has_path)
-            .filter(|file| !self.policy_placeholders.contains(file))
+            .filter(|file| !placeholders.contains(file))
             .map(ToString::to_string)
             .collect();
         if !errors.is_empty() && files.state.removes_any(metadata) {
             return Err(errors);
         }
-        self.policy_placeholders = blank;
+        *placeholders = blank;
         Ok(())
     }
 }

@@ -11,9 +11,10 @@ use management::{FileAgreement, SupersededFiles};
 use settings::Fingerprint;
 
 use super::debounce::ChangeDetector;
+use super::policy_sets::Scope;
 use super::{Reloader, consent};
 use crate::links::LinkFiles;
-use crate::revisions::{FileSet, Revision};
+use crate::revisions::{FileRevisions, FileSet, Revision};
 use crate::{boot_definitions, first_run, wiring};
 
 /// The pause after the cluster could not record a revision.
@@ -103,8 +104,12 @@ impl Reloader<'_> {
 
     /// Returns the first superseded files that can be applied while the node runs, with their id.
     fn acceptable(&self) -> Option<(FileSet, String)> {
-        let mut sets = [FileSet::Policies, FileSet::Links].into_iter();
-        sets.find_map(|set| Some((set, self.revisions.accept_id(set)?)))
+        let mut sets = self.sets.iter();
+        let of_policies = sets.find_map(|set| set.revisions.accept_id(FileSet::Policies));
+        let of_links = || Some((FileSet::Links, self.revisions.accept_id(FileSet::Links)?));
+        of_policies
+            .map(|id| (FileSet::Policies, id))
+            .or_else(of_links)
     }
 
     /// Keeps a request for consent to superseded files in the metadata, and makes them due when it is given.
@@ -119,6 +124,9 @@ impl Reloader<'_> {
             Ok(true) => {
                 tracing::warn!(files = ?set, id, "applying superseded files, as an operator has asked");
                 consent::withdraw(&broker, &id).await;
+                for policy_set in &mut self.sets {
+                    policy_set.revisions.accept(id.clone());
+                }
                 self.revisions.accept(id);
                 self.pending.due.insert(set);
             }
@@ -132,7 +140,7 @@ impl Reloader<'_> {
 
     async fn apply_set(&mut self, set: FileSet) {
         match set {
-            FileSet::Policies => self.read_policies().await,
+            FileSet::Policies => self.read_policies(Scope::Changed).await,
             FileSet::Links => {
                 let files = self.pending.links.clone();
                 if self.admit_links(&files).await
@@ -194,15 +202,21 @@ impl Reloader<'_> {
 
     /// Shared defaults are left out, because the nodes compare those settings anyway.
     pub(super) fn report_superseded(&self) {
-        let agreement = |set| match self.revisions.differs(set) {
-            true if self.revisions.has_files(set) => FileAgreement::Superseded,
+        let agreement = |revisions: &FileRevisions, set| match revisions.differs(set) {
+            true if revisions.has_files(set) => FileAgreement::Superseded,
             true => FileAgreement::Missing,
             false => FileAgreement::InEffect,
         };
+        let mut policies = self
+            .sets
+            .iter()
+            .map(|set| agreement(&set.revisions, FileSet::Policies));
         self.requests.set_superseded(SupersededFiles {
-            policies: agreement(FileSet::Policies),
-            links: agreement(FileSet::Links),
-            definitions: agreement(FileSet::Definitions),
+            policies: policies
+                .find(|found| *found != FileAgreement::InEffect)
+                .unwrap_or_default(),
+            links: agreement(&self.revisions, FileSet::Links),
+            definitions: agreement(&self.revisions, FileSet::Definitions),
             accept_id: (self.acceptable().map(|(_, id)| id))
                 .filter(|id| self.pending.accept_id.as_ref() == Some(id)),
         });

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use broker::Broker;
 use broker_core::consequences::Loss;
+use broker_core::metadata::SetName;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{MetadataChange, Refusal};
 use management::consent_parameter;
@@ -16,6 +17,7 @@ use crate::revisions::Revision;
 /// The losses of one revision for which this node asks consent.
 #[derive(Clone)]
 pub(super) struct ConsentRequest {
+    set: Option<SetName>,
     revision: Revision,
     losses: BTreeSet<Loss>,
 }
@@ -24,6 +26,7 @@ impl ConsentRequest {
     /// Creates a request that includes an `earlier` one for the same files. Busy queues fill and drain,
     /// and the id would otherwise change before anybody could answer.
     pub(super) fn new(
+        set: Option<SetName>,
         revision: &Revision,
         mut losses: BTreeSet<Loss>,
         earlier: Option<&Self>,
@@ -35,15 +38,19 @@ impl ConsentRequest {
                 .flat_map(|own| own.losses.iter().cloned()),
         );
         Self {
+            set,
             revision: revision.clone(),
             losses,
         }
     }
 
+    /// The id of a named set's request begins with its name and a dot.
     pub(super) fn id(&self) -> String {
-        Revision::of(&(&self.revision, &self.losses))
-            .short()
-            .to_owned()
+        let hash = Revision::of(&(&self.revision, &self.losses));
+        match &self.set {
+            Some(name) => format!("{name}.{}", hash.short()),
+            None => hash.short().to_owned(),
+        }
     }
 }
 
@@ -66,15 +73,27 @@ pub(super) async fn ask(broker: &Broker, id: &str) -> Result<bool, Refusal> {
     broker.apply(&request).await.map(|_| false)
 }
 
-/// Removes the request with this id, or all requests if it is empty, so that no consent covers a later
-/// change.
+/// Removes the request with this id.
 pub(super) async fn withdraw(broker: &Broker, id: &str) {
-    let prefix = consent_parameter(id);
+    withdraw_if(broker, |found| found == id).await;
+}
+
+/// Removes all requests of a set, so that no consent covers a later change.
+pub(super) async fn withdraw_all(broker: &Broker, set: &Option<SetName>) {
+    let set = set.as_ref().map(ToString::to_string);
+    withdraw_if(broker, |id| {
+        id.split_once('.').map(|(name, _)| name) == set.as_deref()
+    })
+    .await;
+}
+
+async fn withdraw_if(broker: &Broker, has_id: impl Fn(&str) -> bool) {
+    let prefix = consent_parameter("");
     let names: Vec<Box<str>> = {
         let metadata = broker.metadata();
         let names = metadata.global_parameters().map(|(name, _)| name);
         names
-            .filter(|name| name.starts_with(&prefix))
+            .filter(|name| name.strip_prefix(prefix.as_str()).is_some_and(&has_id))
             .map(Box::from)
             .collect()
     };

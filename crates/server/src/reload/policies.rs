@@ -1,27 +1,28 @@
-//! Reads and applies the policy files, and reports where the broker differs from them afterwards.
+//! Applies one set of policy files, and reports where the broker differs from it afterwards. `at` is the
+//! position of that set in `Reloader::sets`.
 //!
 //! Drift is only reported. Undoing it at once would fight an operator who is handling an incident, so
 //! the files are applied again only by a reload, a change of them, or a start.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use broker::Broker;
 use broker::admin::{AnnouncedMemory, AuditScope, ReloadEvent};
 use broker_core::audit::{Actor, Interface};
 use broker_core::desired_state::DesiredState;
-use broker_core::metadata::FileOwner;
+use broker_core::metadata::{FileOwner, SetName};
 use management::{FileDifferences, PlannedFiles};
-use settings::{Fingerprint, PolicyFiles, SettingsError};
+use settings::{BlankFile, PolicyFiles};
 
 use super::consent::{self, ConsentRequest};
-use super::fingerprints::policies_fingerprint;
 use super::policy_memory;
-use super::policy_revision::{contents_of, revision_of};
+use super::policy_revision::revision_of;
 use super::{Reloader, display_paths};
-use crate::revisions::FileSet;
-use crate::{config_warnings, links};
+use crate::config_warnings;
+use crate::revisions::{FileRevisions, FileSet};
 
-const REFUSED: &str = "failed to apply the policy files; policies are unchanged";
+pub(super) const REFUSED: &str = "failed to apply the policy files; policies are unchanged";
 
 /// How often files that are not in effect are tried again although the metadata has not changed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -32,14 +33,63 @@ const ATTEMPTS_MAX: usize = 5;
 /// The number of consequences that are logged for one change. The losses come first.
 const CONSEQUENCES_LOGGED_MAX: usize = 100;
 
-/// What has become of the last valid policy files.
+/// What this node knows about a set of policy files.
+pub(super) struct SetState {
+    pub(super) name: Option<SetName>,
+    pub(super) phase: PolicyPhase,
+    pub(super) revisions: FileRevisions,
+    /// Whether it is due again as soon as the cluster has its revision.
+    pub(super) was_superseded: bool,
+    /// The files that were blank when it was last accepted.
+    pub(super) placeholders: Vec<BlankFile>,
+    /// The files from which it was last loaded.
+    paths: Vec<PathBuf>,
+    faults: Vec<String>,
+    differences: FileDifferences,
+}
+
+impl SetState {
+    pub(super) fn new(broker: &Broker, name: Option<SetName>) -> Self {
+        Self {
+            revisions: FileRevisions::of_policy_set(broker.clone(), name.clone()),
+            name,
+            phase: PolicyPhase::Idle,
+            was_superseded: false,
+            placeholders: Vec::new(),
+            paths: Vec::new(),
+            faults: Vec::new(),
+            differences: FileDifferences::None,
+        }
+    }
+
+    pub(super) fn is_superseded(&self) -> bool {
+        self.revisions.differs(FileSet::Policies)
+    }
+
+    fn consent_request(&self) -> Option<&ConsentRequest> {
+        match &self.phase {
+            PolicyPhase::Waiting(_, _, request) => request.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Says which set a sentence is about, if it has a name.
+    fn label(&self, text: &str) -> String {
+        match &self.name {
+            Some(name) => format!("set '{name}': {text}"),
+            None => text.to_owned(),
+        }
+    }
+}
+
+/// What has become of the last valid files of a set.
 pub(super) enum PolicyPhase {
     /// Nothing is to be done until they change.
     Idle,
     /// They wait for an external object, an upgrade, a majority or consent.
     Waiting(PolicyFiles, LastCheck, Option<ConsentRequest>),
     /// They have been applied. Has the fingerprint of their objects when drift was last determined.
-    Applied(DesiredState, LastCheck, Option<u64>),
+    Applied(PolicyFiles, LastCheck, Option<u64>),
 }
 
 /// When the files were last compared with the broker.
@@ -70,27 +120,12 @@ enum Outcome {
     AwaitsConsent(ConsentRequest, Vec<String>),
 }
 
-fn fingerprint_of(files: &[PathBuf]) -> Fingerprint {
-    Fingerprint::of_files(files.iter().map(PathBuf::as_path))
-}
-
 impl Reloader<'_> {
-    /// Reads the files if they have changed, and otherwise continues with the last ones.
-    pub(super) async fn poll_policies(&mut self) {
-        let has_new_passwords = self.passwords.changed(fingerprint_of(&self.password_files));
-        if self.policies.changed(policies_fingerprint(&self.settings))
-            || has_new_passwords
-            || self.are_policies_due
-        {
-            return self.read_policies().await;
-        }
-        if self.revisions.differs(FileSet::Policies) {
-            self.pending.superseded.insert(FileSet::Policies);
-            return self.enter(PolicyPhase::Idle, FileDifferences::None).await;
-        }
+    /// Continues with the last files of a set that is not superseded.
+    pub(super) async fn poll_set(&mut self, at: usize) {
         let broker = &self.components.broker;
         let version = broker.metadata().version();
-        match &self.policy_phase {
+        match &self.sets[at].phase {
             PolicyPhase::Waiting(files, last, request) if !broker.is_cut_off() => {
                 let is_accepted = request
                     .as_ref()
@@ -99,157 +134,77 @@ impl Reloader<'_> {
                     || last.is_outdated(version)
                     || last.ended.elapsed() >= RETRY_INTERVAL.max(last.pause)
                 {
-                    self.try_policies(files.clone(), true).await;
+                    self.try_policies(at, files.clone(), true).await;
                 }
             }
             PolicyPhase::Applied(_, last, _) if last.is_outdated(version) => {
-                self.detect_drift(version).await
+                self.detect_drift(at, version).await
             }
             _ => {}
         }
     }
 
-    async fn detect_drift(&mut self, version: u64) {
-        let PolicyPhase::Applied(state, _, before) =
-            std::mem::replace(&mut self.policy_phase, PolicyPhase::Idle)
+    async fn detect_drift(&mut self, at: usize, version: u64) {
+        let PolicyPhase::Applied(files, _, before) =
+            std::mem::replace(&mut self.sets[at].phase, PolicyPhase::Idle)
         else {
             return;
         };
         let (broker, began) = (self.components.broker.clone(), Instant::now());
-        let fingerprint = Some(state.fingerprint(&broker.metadata()));
+        let has_path = self.settings.policies.path.is_some();
+        let fingerprint = (has_path && self.needs_plan(&files))
+            .then(|| files.state.fingerprint(&broker.metadata()));
         if fingerprint != before {
-            let found = self
-                .plan(&state)
-                .await
-                .map_or_else(|error| vec![error], |(files, _)| files.differences());
-            if !self.revisions.differs(FileSet::Policies) {
-                self.report_differences(if found.is_empty() {
+            let planned = self.plan(&files.state).await;
+            if !self.sets[at].is_superseded() {
+                let found = match planned {
+                    Ok((planned, _memory)) => {
+                        self.complete_records(&planned).await;
+                        planned.differences()
+                    }
+                    Err(error) => vec![error],
+                };
+                let found = Vec::from_iter(found.iter().map(|text| self.sets[at].label(text)));
+                let differences = if found.is_empty() {
                     FileDifferences::None
                 } else {
                     FileDifferences::Drift(found)
-                });
+                };
+                self.report_differences(at, differences);
             }
         }
-        self.policy_phase = PolicyPhase::Applied(
-            state,
-            LastCheck::ending_now(version, began.elapsed()),
-            fingerprint,
+        let last = LastCheck::ending_now(version, began.elapsed());
+        self.sets[at].phase = PolicyPhase::Applied(files, last, fingerprint);
+    }
+
+    /// Records the entries that could not be recorded when the files were applied, as during an upgrade.
+    async fn complete_records(&self, planned: &PlannedFiles) {
+        let broker = &self.components.broker;
+        if planned.plan.changes_only_records()
+            && !broker.is_cut_off()
+            && let Err(refusal) = planned.apply(broker, None).await
+        {
+            tracing::debug!(%refusal, "failed to record the entries of the policy files; the next reload records them");
+        }
+    }
+
+    /// A set that has and had nothing is spared the copy of the metadata.
+    fn needs_plan(&self, files: &PolicyFiles) -> bool {
+        let (set, metadata) = (
+            files.state.set_id(FileOwner::Broker),
+            self.components.broker.metadata(),
         );
-    }
-
-    /// Reads the policy files and their passwords on the blocking pool, because a network file system can
-    /// stall.
-    async fn load_policies(&mut self) -> Result<PolicyFiles, SettingsError> {
-        let Some(path) = self.settings.policies.path.clone() else {
-            return Ok(PolicyFiles::default());
-        };
-        let broker = self.components.broker.clone();
-        let reading = tokio::task::spawn_blocking(move || {
-            let _memory = policy_memory::reserve_reading(&broker, &path)
-                .map_err(|why| SettingsError::not_loaded(&path, why))?;
-            let mut files = links::load_policies(&path)?;
-            let fingerprint = fingerprint_of(&files.password_files());
-            let passwords = files.read_passwords();
-            Ok((files, fingerprint, passwords))
-        });
-        let unreadable = |error: tokio::task::JoinError| {
-            SettingsError::unreadable(Path::new("policies.path"), error.to_string())
-        };
-        let (files, fingerprint, passwords) = reading.await.map_err(unreadable).flatten()?;
-        self.password_files = files.password_files();
-        self.passwords.mark_read(fingerprint);
-        passwords.map(|()| files)
-    }
-
-    /// Applies the policy files at startup.
-    ///
-    /// # Errors
-    /// They are invalid. The broker must not start without its policies, because it could drop messages
-    /// that they would keep. It may start with those that it has stored, if the settings say so.
-    pub(super) async fn read_initial_policies(&mut self) -> Result<(), SettingsError> {
-        let files = match self.load_policies().await {
-            Ok(files) => files,
-            Err(error) if self.may_start_with_last_good() => {
-                self.report_invalid_files(&error).await;
-                return Ok(());
-            }
-            Err(error) => return Err(error),
-        };
-        self.apply_policies(files).await;
-        Ok(())
-    }
-
-    fn may_start_with_last_good(&self) -> bool {
-        let has_history = self.revisions.has_history(FileSet::Policies);
-        let metadata = self.components.broker.metadata();
-        self.settings.policies.start_with_last_good
-            && (has_history
-                || metadata.file_objects(FileOwner::Broker).next().is_some()
-                || DesiredState::default().removes_any(&metadata))
-    }
-
-    pub(super) async fn read_policies(&mut self) {
-        self.are_policies_due = false;
-        match self.load_policies().await {
-            Ok(files) => self.apply_policies(files).await,
-            Err(error) => self.report_invalid_files(&error).await,
-        }
-    }
-
-    async fn report_invalid_files(&mut self, error: &SettingsError) {
-        self.enter(PolicyPhase::Idle, FileDifferences::None).await;
-        let errors = error.errors.iter().map(ToString::to_string);
-        self.report_policy_errors(REFUSED, errors.collect());
-    }
-
-    /// Applies files that have just been read, if the cluster admits them.
-    async fn apply_policies(&mut self, files: PolicyFiles) {
-        config_warnings::log_policy_files(&files);
-        match self.admit_policies(&files).await {
-            Ok(true) => self.try_policies(files, false).await,
-            Ok(false) => self.enter(PolicyPhase::Idle, FileDifferences::None).await,
-            Err(errors) => {
-                self.enter(PolicyPhase::Idle, FileDifferences::None).await;
-                self.report_policy_errors(REFUSED, errors);
-            }
-        }
-    }
-
-    /// Returns whether the files are to be applied. If not, it has reported why.
-    async fn admit_policies(&mut self, files: &PolicyFiles) -> Result<bool, Vec<String>> {
-        let (broker, set) = (self.components.broker.clone(), FileSet::Policies);
-        let is_clustered = broker.cluster_node().is_some();
-        let mut has_files = self.settings.policies.path.is_some();
-        if has_files || !is_clustered {
-            self.blank_files
-                .accept_policies(files, &self.settings, &broker.metadata())?;
-            has_files =
-                files.files.len() > files.blank_files.len() || self.revisions.has_files(set);
-        }
-        if is_clustered && !has_files {
-            // The policies of other nodes stay.
-            self.revisions.set_own(set, None);
-            self.pending.superseded.remove(&set);
-            self.report_policies_loaded(files);
-            return Ok(false);
-        }
-        let admission = self.revisions.admit(set, contents_of(files)).await;
-        self.pending.note(set, admission.clone());
-        self.report_superseded();
-        let is_admitted = admission.map_err(|refusal| vec![refusal.to_string()])?;
-        if !is_admitted {
-            self.requests
-                .update_status(|status| status.policies.faults.clear());
-        }
-        Ok(is_admitted)
+        !files.files.is_empty()
+            || metadata.broker_sets().contains_key(&set.name)
+            || !metadata.objects_of_set(&set).is_empty()
     }
 
     /// Applies admitted files. A retry reports only what has changed.
-    async fn try_policies(&mut self, files: PolicyFiles, is_retry: bool) {
+    pub(super) async fn try_policies(&mut self, at: usize, files: PolicyFiles, is_retry: bool) {
         let broker = self.components.broker.clone();
         let version = broker.metadata().version();
         let (mut planning, mut faults) = (Duration::ZERO, Vec::new());
-        let outcome = self.apply_state(&files, &mut planning).await;
+        let outcome = self.apply_state(at, &files, &mut planning).await;
         let last = LastCheck::ending_now(version, planning);
         let (mut summary, mut request, mut differences) = (
             "some policies are not in effect",
@@ -257,15 +212,13 @@ impl Reloader<'_> {
             FileDifferences::None,
         );
         match outcome {
-            Ok(Outcome::Superseded) => return self.enter(PolicyPhase::Idle, differences).await,
+            Ok(Outcome::Superseded) => return self.enter(at, PolicyPhase::Idle, differences).await,
             Ok(Outcome::InEffect(waiting)) if waiting.is_empty() => {
-                consent::withdraw(&broker, "").await;
-                self.policy_phase = PolicyPhase::Applied(files.state.clone(), last, None);
-                self.report_differences(differences);
-                if !files.files.is_empty() {
-                    self.detect_drift(version).await;
-                }
-                return self.report_policies_loaded(&files);
+                consent::withdraw_all(&broker, &files.state.objects.name).await;
+                self.sets[at].phase = PolicyPhase::Applied(files.clone(), last, None);
+                self.report_differences(at, differences);
+                self.detect_drift(at, version).await;
+                return self.report_policies_loaded(at, &files);
             }
             Ok(Outcome::InEffect(waiting)) => {
                 faults.extend(waiting);
@@ -279,15 +232,12 @@ impl Reloader<'_> {
             }
             Err(error) => (summary, faults) = (REFUSED, vec![error]),
         }
-        self.enter(PolicyPhase::Waiting(files, last, request), differences)
+        self.enter(at, PolicyPhase::Waiting(files, last, request), differences)
             .await;
-        let mut is_new = !is_retry;
-        self.requests.update_status(|status| {
-            is_new |= status.policies.faults != faults;
-            status.policies.faults.clone_from(&faults);
-        });
-        if is_new && !faults.is_empty() {
-            self.report_policy_errors(summary, faults);
+        if (!is_retry || self.sets[at].faults != faults) && !faults.is_empty() {
+            self.report_policy_errors(at, summary, faults);
+        } else {
+            self.set_faults(at, faults);
         }
     }
 
@@ -295,12 +245,12 @@ impl Reloader<'_> {
     /// undo a change when it is back. Sets `planning` to the time that a plan takes.
     async fn apply_state(
         &mut self,
+        at: usize,
         files: &PolicyFiles,
         planning: &mut Duration,
     ) -> Result<Outcome, String> {
         let (broker, state) = (self.components.broker.clone(), &files.state);
-        // This spares a node without files the copy of the metadata.
-        if files.files.is_empty() && !state.removes_any(&broker.metadata()) {
+        if !self.needs_plan(files) {
             return Ok(Outcome::InEffect(Vec::new()));
         }
         for _ in 0..ATTEMPTS_MAX {
@@ -310,23 +260,28 @@ impl Reloader<'_> {
             let (planned, _memory) = planned?;
             let mut changes = 0;
             if planned.plan.change.is_some() {
-                if let Some(outcome) = self.obstacle(files, &planned).await? {
+                if let Some(outcome) = self.obstacle(at, files, &planned).await? {
                     return Ok(outcome);
                 }
                 let scope = AuditScope::new(Actor::local(Interface::PolicyFile));
-                changes = scope
+                let events = scope
                     .run(planned.apply(&broker, None))
                     .await
                     .map_err(|refusal| refusal.to_string())?;
-                if changes == 0 {
+                if events == 0 {
                     continue;
+                }
+                if !planned.plan.changes_only_records() {
+                    changes = events;
                 }
                 for own in planned.consequences.iter().take(CONSEQUENCES_LOGGED_MAX) {
                     tracing::warn!(detail = own.text, "a consequence of the policy files");
                 }
             }
             if changes > 0 || !state.is_empty() {
+                let set = state.objects.name.as_ref().map(ToString::to_string);
                 tracing::info!(
+                    set = set.as_deref(),
                     policies = state.policies.len(),
                     changes,
                     "policy files applied"
@@ -341,32 +296,28 @@ impl Reloader<'_> {
     /// Returns why a planned change must not be proposed now.
     async fn obstacle(
         &self,
+        at: usize,
         files: &PolicyFiles,
         planned: &PlannedFiles,
     ) -> Result<Option<Outcome>, String> {
+        let set = &self.sets[at];
         // Later files are recorded before they are applied, so a plan that would undo them ends here.
-        if self.revisions.differs(FileSet::Policies) {
+        if set.is_superseded() {
             return Ok(Some(Outcome::Superseded));
         }
         if planned.unaccepted.is_empty() {
             return Ok(None);
         }
         let request = ConsentRequest::new(
+            set.name.clone(),
             &revision_of(files),
             planned.unaccepted.clone(),
-            self.consent_request(),
+            set.consent_request(),
         );
         let is_accepted = consent::ask(&self.components.broker, &request.id())
             .await
             .map_err(|refusal| refusal.to_string())?;
         Ok((!is_accepted).then(|| Outcome::AwaitsConsent(request, planned.unaccepted_texts())))
-    }
-
-    fn consent_request(&self) -> Option<&ConsentRequest> {
-        match &self.policy_phase {
-            PolicyPhase::Waiting(_, _, request) => request.as_ref(),
-            _ => None,
-        }
     }
 
     async fn plan(&self, state: &DesiredState) -> Result<(PlannedFiles, AnnouncedMemory), String> {
@@ -381,23 +332,29 @@ impl Reloader<'_> {
     }
 
     /// Changes the phase, and withdraws a request for consent that no longer applies.
-    async fn enter(&mut self, phase: PolicyPhase, differences: FileDifferences) {
-        let before = self.consent_request().map(ConsentRequest::id);
-        self.policy_phase = phase;
+    pub(super) async fn enter(
+        &mut self,
+        at: usize,
+        phase: PolicyPhase,
+        differences: FileDifferences,
+    ) {
+        let set = &mut self.sets[at];
+        let before = set.consent_request().map(ConsentRequest::id);
+        set.phase = phase;
         if let Some(id) =
-            before.filter(|id| self.consent_request().is_none_or(|own| own.id() != *id))
+            before.filter(|id| set.consent_request().is_none_or(|own| own.id() != *id))
         {
             consent::withdraw(&self.components.broker, &id).await;
         }
-        self.report_differences(differences);
+        self.report_differences(at, differences);
     }
 
-    fn report_differences(&self, differences: FileDifferences) {
+    fn report_differences(&mut self, at: usize, differences: FileDifferences) {
         use FileDifferences::{AwaitingConsent, Drift};
-        match (
-            self.requests.set_differences(differences.clone()),
-            &differences,
-        ) {
+        let before = std::mem::replace(&mut self.sets[at].differences, differences.clone());
+        let all = self.sets.iter().map(|set| set.differences.clone());
+        self.requests.set_differences(all.collect());
+        match (before, &differences) {
             (AwaitingConsent { id: before, .. }, AwaitingConsent { id, .. }) if before == *id => {}
             (_, AwaitingConsent { id, losses }) => tracing::warn!(
                 loss = losses.first(),
@@ -416,24 +373,39 @@ impl Reloader<'_> {
         }
     }
 
-    fn report_policy_errors(&self, summary: &str, errors: Vec<String>) {
-        self.requests.update_status(|status| {
-            status.policies.failures += 1;
-            status.policies.faults.clone_from(&errors);
-        });
-        for fault in &errors {
+    /// Replaces the faults of a set. The status has those of all sets.
+    pub(super) fn set_faults(&mut self, at: usize, faults: Vec<String>) {
+        self.sets[at].faults = faults;
+        let labelled =
+            |set: &SetState| Vec::from_iter(set.faults.iter().map(|fault| set.label(fault)));
+        let all = Vec::from_iter(self.sets.iter().flat_map(labelled));
+        self.requests
+            .update_status(|status| status.policies.faults = all);
+    }
+
+    pub(super) fn report_policy_errors(&mut self, at: usize, summary: &str, errors: Vec<String>) {
+        let labelled = Vec::from_iter(errors.iter().map(|fault| self.sets[at].label(fault)));
+        self.requests
+            .update_status(|status| status.policies.failures += 1);
+        self.set_faults(at, errors);
+        for fault in &labelled {
             tracing::error!(fault, "{summary}");
         }
         self.components
             .broker
-            .emit_reload_event(ReloadEvent::PoliciesRefused, &errors.join("; "));
+            .emit_reload_event(ReloadEvent::PoliciesRefused, &labelled.join("; "));
     }
 
-    fn report_policies_loaded(&self, files: &PolicyFiles) {
+    pub(super) fn report_policies_loaded(&mut self, at: usize, files: &PolicyFiles) {
+        let before = std::mem::replace(&mut self.sets[at].paths, files.files.clone());
+        self.set_faults(at, Vec::new());
+        if self.sets.len() > 1 && before.is_empty() && files.files.is_empty() {
+            return;
+        }
+        let all = Vec::from_iter(self.sets.iter().flat_map(|set| display_paths(&set.paths)));
         self.requests.update_status(|status| {
-            status.policies.files = display_paths(&files.files);
+            status.policies.files = all;
             status.policies.loads += 1;
-            status.policies.faults.clear();
         });
         config_warnings::log_policies(&self.components.broker.metadata());
         let files_shown = display_paths(&files.files).join(", ");

@@ -5,13 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use broker_core::desired_state::{DesiredObjects, has_only_name};
+use broker_core::desired_state::{DesiredObjects, Surroundings, has_only_name};
 use settings::PolicyFiles;
 
 use crate::revisions::{Contents, Revision};
 
 pub(super) fn revision_of(files: &PolicyFiles) -> Revision {
+    if files.files.is_empty() {
+        return Revision::empty();
+    }
     let mut state = files.state.clone();
+    state.objects.surroundings = Surroundings::default();
     let vhosts = &mut state.objects.definitions.vhosts;
     let all = vhosts.take().into_iter().flatten();
     let mut rest = BTreeMap::from_iter(all.map(|vhost| (vhost.name.clone(), vhost)));
@@ -58,6 +62,7 @@ mod tests {
 
         let versioned = "version: 2\nvhosts: {a: {}, b: {}}";
         let mut expected = read(&[versioned]).state;
+        expected.objects.surroundings = Surroundings::default();
         expected.policies = plain.state.policies;
         assert_eq!(
             revision_of(&read(&[PLAIN, versioned])),

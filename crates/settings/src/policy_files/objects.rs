@@ -147,7 +147,7 @@ impl Reader<'_> {
                     Some(first) => self.refuse(
                         path,
                         format!(
-                            "{} says the opposite; it applies to all files",
+                            "{} says the opposite; it applies to all files of a set",
                             first.display()
                         ),
                     ),

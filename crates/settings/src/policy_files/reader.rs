@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use broker_core::VhostName;
 use broker_core::definitions::ImportedObject;
 use broker_core::desired_state::Violation;
+use broker_core::metadata::{FileObject, SetName};
 use broker_core::policy::PolicyScope;
 use broker_core::policy_value::PolicyValue;
 use broker_core::setting_table::{Setting, Unit, Values};
@@ -15,14 +16,16 @@ use sha2::{Digest, Sha256};
 
 use super::{LinkCheck, PolicyFiles, objects, to_policy_value};
 use crate::blank_file::{BlankFile, FileKind};
-use crate::error::{Diagnostic, Problem, SettingsError};
+use crate::error::{Diagnostic, Problem};
 use crate::key_path::KeyPath;
 use crate::keys;
 use crate::layer::LayerSource;
 use crate::scalar::{ByteSize, TimeSpan};
 use crate::yaml::{self, LocateTarget};
 
-pub(super) const TOP_KEYS: [&str; 2] = ["version", "vhosts"];
+/// The key with the name of a file's set.
+pub(super) const NAME: &str = "name";
+pub(super) const TOP_KEYS: [&str; 4] = ["version", NAME, "adopt_from", "vhosts"];
 pub(super) const VHOST_KEYS: [&str; 3] = ["policies", "operator_policies", "defaults"];
 
 /// A file that has been read.
@@ -50,9 +53,11 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(check_link: LinkCheck<'a>) -> Self {
+    pub(super) fn new(check_link: LinkCheck<'a>, name: Option<SetName>) -> Self {
+        let mut read = PolicyFiles::default();
+        read.state.objects.name = name;
         Self {
-            read: PolicyFiles::default(),
+            read,
             errors: Vec::new(),
             check_link,
             vhost_positions: HashMap::new(),
@@ -63,8 +68,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(super) fn file(&mut self, path: &Path, text: String) {
-        let (tree, path) = (yaml::read(&text), path.to_owned());
+    pub(super) fn file(&mut self, path: &Path, text: String, tree: Result<Value, yaml::YamlError>) {
+        let path = path.to_owned();
         let name = path.file_name().unwrap_or_default().as_encoded_bytes();
         let digest = Sha256::new_with_prefix(name).chain_update(&text).finalize();
         self.read.digests.push(digest.into());
@@ -95,22 +100,55 @@ impl<'a> Reader<'a> {
 
     /// Checks the files against each other, unless an error may have left an object out. With a
     /// default queue type, it also tries them on an empty broker.
-    pub(super) fn finish(
-        mut self,
-        default_type: Option<QueueKind>,
-    ) -> Result<PolicyFiles, SettingsError> {
+    pub(super) fn check(&mut self, default_type: Option<QueueKind>) {
         if self.errors.is_empty() {
             self.check_references();
         }
         if let Some(default_type) = default_type.filter(|_| self.errors.is_empty()) {
             self.check_outcome(default_type);
         }
-        if self.errors.is_empty() {
-            Ok(self.read)
-        } else {
-            Err(SettingsError {
-                errors: self.errors,
-            })
+    }
+
+    /// Returns the text of each file.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.sources.iter().filter_map(|source| match &source.text {
+            LayerSource::File { text, .. } => Some(text.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Returns the file that defines an object, or another one of the set if only its parent has an entry.
+    pub(super) fn file_of(&mut self, object: &FileObject) -> PathBuf {
+        self.go_to([&ImportedObject::of_file_object(object)].into_iter());
+        self.path().to_owned()
+    }
+
+    /// Reports an object that another set defines in the file `first`.
+    pub(super) fn refuse_overlap(&mut self, object: &FileObject, first: &Path) {
+        let object = ImportedObject::of_file_object(object);
+        let path = self.go_to([&object].into_iter());
+        let first = first.display();
+        self.refuse(
+            &path,
+            format!(
+                "{object} is also defined by another set, in {first}; remove it from one of them"
+            ),
+        );
+    }
+
+    fn set_name(&mut self, path: &KeyPath, value: &Value) -> Option<SetName> {
+        let name = SetName::try_from(self.text(path, value)?);
+        name.map_err(|why| self.refuse(path, why)).ok()
+    }
+
+    fn adopt_from(&mut self, path: &KeyPath, value: &Value) {
+        let Some(items) = value.as_sequence() else {
+            let hint = "put them in brackets".to_owned();
+            return self.bad_value(path, value, "a list of names of sets", Some(hint));
+        };
+        for (nth, item) in items.iter().enumerate() {
+            let name = self.set_name(&path.item(nth), item);
+            self.objects().adopt_from.extend(name);
         }
     }
 
@@ -183,6 +221,11 @@ impl<'a> Reader<'a> {
             let path = root.child(key);
             match key {
                 "version" => {}
+                // The file has come to this reader by its name, so that is only checked.
+                NAME => {
+                    self.set_name(&path, value);
+                }
+                "adopt_from" => self.adopt_from(&path, value),
                 "vhosts" => {
                     for (name, vhost) in self.section(&path, value, &["virtual host names"]) {
                         self.vhost(&path.child(name), &VhostName::new(name), vhost);

@@ -689,3 +689,52 @@ fn an_invalid_hash_and_an_external_entry_with_a_type_are_errors() {
         );
     }
 }
+
+/// Returns the name of each set in the directory `d`, and whether it is valid.
+fn sets_in(dir: &PolicyDir, known: &SetFiles) -> Vec<(String, bool)> {
+    let sets = load_policy_sets(&dir.0.path().join("d"), &|_, _| Vec::new(), known);
+    Vec::from_iter(sets.expect("a directory").iter().map(|set| {
+        let name = set.name().as_ref().map(ToString::to_string);
+        (name.unwrap_or_default(), set.errors.is_empty())
+    }))
+}
+
+#[test]
+fn an_error_belongs_to_the_set_of_its_file_even_if_the_name_cannot_be_read() {
+    let dir = PolicyDir::new();
+    dir.write("d/a.yaml", "name: a\nvhosts: {a: {}}");
+    let name = "b".to_owned().try_into().expect("a valid name");
+    let known = SetFiles::from([(Some(name), ["b.yaml".into()].into())]);
+    let expected = [("a".to_owned(), true), ("b".to_owned(), false)];
+    for text in ["name: b\nvhots: {}", "name: b\nvhosts: {"] {
+        dir.write("d/b.yaml", text);
+        assert_eq!(sets_in(&dir, &SetFiles::new()), expected, "{text}");
+    }
+    for text in ["nmae: b", "name: b c", "name: [b", "{\"name\": \"b\""] {
+        dir.write("d/b.yaml", text);
+        assert_eq!(sets_in(&dir, &known), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_check_refuses_an_object_that_two_sets_define_but_not_a_vhost_that_both_name() {
+    let dir = PolicyDir::new();
+    let check = |queue: &str| {
+        dir.write("d/a.yaml", "name: a\nvhosts: {v: {queues: [{name: q}]}}");
+        dir.write(
+            "d/b.yaml",
+            &format!("name: b\nvhosts:\n  v:\n    queues:\n      - name: {queue}"),
+        );
+        check_policies(
+            &dir.0.path().join("d"),
+            &|_, _| Vec::new(),
+            QueueKind::Classic,
+        )
+    };
+    assert_eq!(check("r").expect("no errors").files.len(), 2);
+    let error = check("q").expect_err("an error").to_string();
+    assert!(
+        error.contains("b.yaml:5:") && error.contains("a.yaml; remove it"),
+        "{error}"
+    );
+}

@@ -96,6 +96,7 @@ async fn prune(connection: &Connection, queue: Queue) -> Result<u64, Refusal> {
         changes: vec![MetadataChange::RemoveQueue { queue: id, why }],
         created: Vec::new(),
         adopted: Vec::new(),
+        set: None,
     };
     connection
         .broker

@@ -44,7 +44,13 @@ fn post_plan(context: &CommandContext, files: &PolicyFiles, owner: Option<Owner>
         None => "",
     };
     let path = format!("{}{query}", api_path(["policy-files", "plan"]));
-    Ok(context.client()?.post(&path, &json!(files.state))?)
+    let plan = context.client()?.post(&path, &json!(files.state))?;
+    if plan["set"] != json!(files.state.objects.name) {
+        return Err(Failure::new(EX_DATAERR, "the broker has no named sets")
+            .why("it runs a release before 0.6.0, and would ignore `name`")
+            .next_step("finish its upgrade, or remove `name` from the files"));
+    }
+    Ok(plan)
 }
 
 /// Requests a plan. A password that is not available here counts as unchanged.
@@ -110,12 +116,17 @@ pub(super) fn plan(
             .into_iter()
             .filter(|own| own.is_loss && !own.is_accepted),
     );
-    if !losses.is_empty() {
+    if losses.iter().any(|loss| loss.accept_loss.is_some()) {
         context.print_status("this waits for consent; to give it in the files, add:");
         context.print_status("accept_loss:");
         for entry in losses.iter().filter_map(|own| own.accept_loss.as_ref()) {
             context.print_status(format!("  - {entry}"));
         }
+    }
+    if fail_on.loss && losses.iter().any(|loss| loss.accept_loss.is_none()) {
+        let what = format!("{} would prune what other files may need", file.display());
+        return Err(Failure::new(EX_DATAERR, what)
+            .next_step("give each team's files a `name`, or apply them with --accept-loss"));
     }
     if fail_on.loss && !losses.is_empty() {
         let what = format!("{} would destroy stored messages", file.display());
@@ -180,6 +191,11 @@ pub(super) fn apply(
     files
         .insert_link_secrets()
         .map_err(|why| missing_secrets(file, vec![why]))?;
+    if files.state.objects.name.is_some() {
+        // A broker that ignores the name would prune the objects of the files that have none.
+        post_plan(context, &files, Some(Owner::Client))
+            .map_err(|failure| failure.while_doing(&format!("apply {}", file.display())))?;
+    }
     let path = format!(
         "{}?accept_loss={accepts_loss}",
         api_path(["policy-files", "apply"])

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use broker_core::desired_state::{DesiredObjects, has_only_name};
+use broker_core::desired_state::{DesiredObjects, Surroundings, has_only_name};
 use management_api::api_path;
 use serde_json::{Value, json};
 use settings::PolicyFiles;
@@ -50,6 +50,7 @@ impl DesiredPolicies {
     /// Refuses files that have more than ordinary policies.
     fn new(file: &Path, files: &PolicyFiles) -> Result<Self> {
         let mut rest = files.state.objects.clone();
+        rest.surroundings = Surroundings::default();
         let vhosts = rest.definitions.vhosts.take().unwrap_or_default();
         if rest != DesiredObjects::default()
             || !vhosts.iter().all(has_only_name)

@@ -176,20 +176,15 @@ fn check_reload(check: &mut Check<'_>) {
             NodeCondition::FilesSuperseded(superseded),
         );
     }
-    match handle.differences() {
-        FileDifferences::None => {}
-        FileDifferences::AwaitingConsent { id, losses } => {
-            add(
-                check,
-                api.node(),
-                NodeCondition::FilesAwaitConsent(id, first_of(&losses)),
-            );
-        }
-        FileDifferences::Drift(found) => add(
-            check,
-            api.node(),
-            NodeCondition::FilesDrift(first_of(&found)),
-        ),
+    for differences in handle.differences() {
+        let condition = match differences {
+            FileDifferences::None => continue,
+            FileDifferences::AwaitingConsent { id, losses } => {
+                NodeCondition::FilesAwaitConsent(id, first_of(&losses))
+            }
+            FileDifferences::Drift(found) => NodeCondition::FilesDrift(first_of(&found)),
+        };
+        add(check, api.node(), condition);
     }
     let mut errors = status.configuration.faults;
     errors.extend(status.certificate_faults);

@@ -186,6 +186,10 @@ fn vhost_key(key: &str, version: u8) -> Value {
     }
 }
 
+fn set_name() -> Value {
+    json!({"type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$"})
+}
+
 fn file(version: u8) -> Value {
     let vhost_keys = reader::VHOST_KEYS
         .into_iter()
@@ -196,6 +200,8 @@ fn file(version: u8) -> Value {
         reader::TOP_KEYS.into_iter().chain(objects::TOP_KEYS),
         |key| match key {
             "version" => json!({"const": version}),
+            "name" => set_name(),
+            "adopt_from" => json!({"type": "array", "items": set_name()}),
             "vhosts" => json!({"type": ["object", "null"], "additionalProperties": vhost}),
             "users" => list(&objects::USER_KEYS, &["name"], |key| match key {
                 "password_hash" => {
