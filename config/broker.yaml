@@ -371,8 +371,9 @@ definitions:
 policies:
   # A policy file (plus NAME.d beside it) or a directory of *.yaml and *.yml files, relative to the
   # configuration file's directory. Default: policies.yaml or policies.d there, if present.
-  # Changes are detected automatically and applied completely or not at all. All cluster nodes
-  # need the same files; a node without any leaves the others' policies in place. Scope: local.
+  # Changes are detected automatically, and each set is applied completely or not at all. All
+  # cluster nodes need the same files; a node without any leaves the others' policies in place.
+  # Scope: local.
   path: null
   # What a node does when it starts with policy files that have an error. If true, it keeps what the
   # last valid files have set, and reports the error. If false, or if no files were ever applied,

@@ -4,7 +4,7 @@
 #   sluicemq --set policies.path=DIR       reads DIR/*.yaml
 #   sluicectl policy check policies.yaml   reports errors without a running broker
 #
-# Changes are detected automatically and applied within a second, completely or not at all.
+# Changes are detected automatically and applied within a second, each set completely or not at all.
 # Policies from a file are read-only over HTTP. Removing one from the file deletes it.
 #
 # A policy with `additive: true` sets only its own keys, over the others. Apart from those,
@@ -12,10 +12,12 @@
 # the highest priority. A policy with a key that the queue's type does not support is skipped.
 # Sizes and durations can have units; a plain number means bytes or milliseconds.
 #
-# With `version: 2`, a file can also hold the rest of the broker. A duration then needs its unit,
-# and a change that would destroy stored messages waits for consent:
+# A file can also hold the rest of the broker. A change that would destroy stored messages waits
+# for consent.
 #
-#   version: 2
+#   version: 2                           # a duration needs its unit, and a reference its entry
+#   name: shop                           # files with one name are a set, which is applied by itself
+#   adopt_from: [platform]               # the sets from which objects move to this one
 #   prune: true                          # remove what the files have created and no longer name
 #   adopt: true                          # count the existing objects that they name as created by them
 #   users:
@@ -28,7 +30,7 @@
 #       queues: [{name: orders.new, type: quorum, arguments: {x-message-ttl: 1h}}]
 #       bindings: [{source: orders, queue: orders.new, routing_key: 'new.#'}]
 #
-# docs/reference/policy-files.md has all of its keys. Policies are the same in both versions:
+# docs/reference/policy-files.md has all of its keys. These are the keys of a policy:
 #
 # vhosts:
 #   /:
