@@ -28,6 +28,7 @@ mod exchange_bindings;
 mod features;
 mod file_objects;
 mod file_policies;
+mod file_sets;
 mod group_demand;
 mod group_recovery;
 mod groups;
@@ -73,6 +74,7 @@ pub use features::Feature;
 pub(crate) use file_objects::keep_last_reconfigurations;
 pub use file_objects::{BindingId, FILE_REVISIONS_PREFIX, FileChanges, FileObject, FileOwner};
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
+pub use file_sets::{EntryState, SetChanges, SetEntry, SetFiles, SetId, SetName};
 pub use group_demand::GroupDemand;
 pub use group_recovery::{GroupRecovery, RecoveryStep};
 pub use groups::{GROUPS_MAX, GroupChange, ReplicaGroups};
@@ -171,8 +173,6 @@ pub struct Metadata {
     features: BTreeSet<Feature>,
     epochs: epochs::Epochs,
     files: file_objects::FileRecords,
-    /// See [`Metadata::is_newly_upgraded`].
-    is_newly_upgraded: bool,
     default_dead_letter_queues: BTreeSet<QueueId>,
     /// The end times of pauses, so that finding the due ones takes no pass over all queues.
     pause_ends: BTreeMap<QueueId, u64>,

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use auth::{HashedPassword, HashingAlgorithm};
 use broker::{Broker, FILE_REVISIONS_PREFIX};
 use broker_core::consequences::{self, Contents, Effect, Loss, Warning};
-use broker_core::definitions::{ImportError, ImportedObject};
+use broker_core::definitions::{ImportError, ImportNote, ImportedObject};
 use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
 use broker_core::metadata::{FileOwner, Metadata, MetadataChange, QueueId};
 use broker_core::refusal::ResourceKind;
@@ -23,25 +23,13 @@ pub fn consent_parameter(id: &str) -> String {
     format!("{FILE_REVISIONS_PREFIX}consent.{id}")
 }
 
-/// Returns the name of the global parameter that exists while a change of the broker's own files needs
-/// consent whatever their version: the last ones had version 2, or an upgrade has added files.
-pub fn version_2_parameter() -> String {
-    format!("{FILE_REVISIONS_PREFIX}version_2")
-}
-
-/// Returns whether the [`version_2_parameter`] exists.
-pub fn has_version_2_files(metadata: &Metadata) -> bool {
-    let name = version_2_parameter();
-    metadata.global_parameters().any(|(own, _)| own == name)
-}
-
 /// A plan for policy files.
 pub struct PlannedFiles {
     /// The change, and the objects that it affects.
     pub plan: FilePlan,
     /// What it does to messages, with the losses first, and the warnings about the result.
     pub consequences: Vec<Consequence>,
-    /// The losses that need consent. Files of version 1 need none, unless they replace version 2.
+    /// The losses that need consent.
     pub unaccepted: BTreeSet<Loss>,
     /// The queues and delay stores whose deletion is no loss, because they were empty.
     empty_queues: Vec<QueueId>,
@@ -53,7 +41,7 @@ pub enum FilesError {
     /// The broker's rules refuse an object.
     #[error("{0}")]
     Refused(Box<ImportError>),
-    /// A link or a password hash is invalid.
+    /// A link or a password hash is invalid, or another set defines an object.
     #[error("{0}")]
     Invalid(String),
 }
@@ -69,6 +57,9 @@ impl PlannedFiles {
         owner: FileOwner,
     ) -> Result<Self, FilesError> {
         let before = broker.metadata().clone();
+        if let Some(conflict) = state.conflict(&before, owner) {
+            return Err(FilesError::Invalid(conflict));
+        }
         let plan = state
             .plan(&before, owner, HashedPassword::hash_for_storage)
             .map_err(FilesError::Refused)?;
@@ -79,8 +70,6 @@ impl PlannedFiles {
             }
             found = current_consequences(broker, &before, &plan.after);
         }
-        let needs_consent =
-            state.objects.is_some() || (owner == FileOwner::Broker && has_version_2_files(&before));
         let (accepted, mut warnings) = state.valid_consents(&before, owner);
         let named = state.named_objects();
         let named = HashSet::<_>::from_iter(named.iter().map(ImportedObject::of_file_object));
@@ -91,16 +80,17 @@ impl PlannedFiles {
                 .any(|own| named.contains(own))
         };
         warnings.extend(consequences::new_warnings(&before, &plan.after, is_named));
+        warnings.extend(state.warnings_about_other_sets(&plan.after, owner, &plan.policies));
+        let mut rendered = Vec::from_iter(plan.doubtful.iter().map(doubtful_removal));
+        rendered.extend(render::consequences(&found, &warnings, &accepted));
         let losses = found.iter().filter_map(|own| own.loss());
         Ok(Self {
             empty_queues: found
                 .iter()
                 .filter_map(|own| deleted_empty_queue(own, &before))
                 .collect(),
-            unaccepted: losses
-                .filter(|loss| needs_consent && !accepted.contains(loss))
-                .collect(),
-            consequences: render::consequences(&found, &warnings, &accepted),
+            unaccepted: losses.filter(|loss| !accepted.contains(loss)).collect(),
+            consequences: rendered,
             plan,
         })
     }
@@ -155,6 +145,23 @@ impl PlannedFiles {
             .chain(policies)
             .chain(self.plan.kept.iter().map(ToString::to_string))
             .collect()
+    }
+}
+
+/// Lists the removal as a loss, to which no entry of `accept_loss` consents.
+fn doubtful_removal(note: &ImportNote) -> Consequence {
+    let object = &note.object;
+    Consequence {
+        kind: object.kind.to_owned(),
+        vhost: object
+            .vhost
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        name: object.name.clone(),
+        text: note.to_string(),
+        is_loss: true,
+        ..Consequence::default()
     }
 }
 

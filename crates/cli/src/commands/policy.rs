@@ -6,8 +6,9 @@
 
 mod change;
 mod plan;
+mod rabbitmq;
+mod sets;
 mod setting_table;
-mod version_1;
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +18,7 @@ use broker_core::settings::QueueKind;
 use clap::{Args, Subcommand};
 use management_api::{QueueSettings, SettingHints, api_path};
 use serde_json::json;
-use settings::{DeclaredLink, LinkFile, PolicyFiles, SettingsError};
+use settings::{DeclaredLink, LinkFile, PolicyFiles};
 
 pub(super) use self::change::{Change, plan_lines};
 use self::plan::{FailOn, Owner};
@@ -44,26 +45,26 @@ pub(crate) enum Policy {
     Plan {
         #[command(flatten)]
         file: FileArgument,
-        /// How the files will reach the broker [default: `broker` for version 1, or if its files define
-        /// something in the same virtual hosts].
+        /// How the files will reach the broker [default: `broker` if it has a set of this name
+        /// or, without a name, files for the same virtual hosts].
         #[arg(long)]
         owner: Option<Owner>,
-        /// Exit with code 65 if stored messages would be destroyed without consent in the files.
+        /// Exit with code 65 if the change needs a consent that the files do not give.
         #[arg(long)]
         fail_on_loss: bool,
         /// Exit with code 65 if there is a warning.
         #[arg(long)]
         fail_on_warning: bool,
     },
-    /// Create or update the file's objects on the broker in a single request.
+    /// Create or update the file's objects on the broker as one change.
     Apply {
         #[command(flatten)]
         file: FileArgument,
-        /// Version 1: also delete policies that are not in the file, in the virtual hosts it names and
-        /// in --vhost. Version 2: the same as `prune: true`.
+        /// The same as `prune: true`. On RabbitMQ, delete every policy that is not in the file, in the
+        /// virtual hosts that it names and in --vhost.
         #[arg(long)]
         prune: bool,
-        /// Apply a file of version 2 even if that destroys stored messages.
+        /// Apply the file even if that destroys stored messages, or prunes what other files may need.
         #[arg(long)]
         accept_loss: bool,
     },
@@ -95,7 +96,8 @@ pub(crate) enum Policy {
 
 #[derive(Debug, Args)]
 pub(crate) struct FileArgument {
-    /// Policy file (FILE.d next to it is read too), or a directory of *.yaml and *.yml files.
+    /// Policy file (FILE.d next to it is read too), or a directory of *.yaml and *.yml files. Files
+    /// with the same `name` are a set, and each set succeeds or fails by itself.
     file: PathBuf,
 }
 
@@ -116,46 +118,32 @@ impl Policy {
                     loss: *fail_on_loss,
                     warning: *fail_on_warning,
                 };
-                plan::plan(context, file, read(file)?, *owner, fail_on)
+                sets::for_each(context, file, |files| {
+                    plan::plan(context, file, files, *owner, fail_on)
+                })
             }
             Self::Apply {
                 file: FileArgument { file },
                 prune,
                 accept_loss,
-            } => apply(context, file, *prune, *accept_loss),
+            } => sets::for_each(context, file, |files| {
+                apply(context, file, files, *prune, *accept_loss)
+            }),
             Self::Drift {
                 file: FileArgument { file },
                 owner,
-            } => match read(file)? {
-                files if files.state.objects.is_none() && owner.is_none() => {
-                    version_1::drift(context, file, &files)
+            } => sets::for_each(context, file, |files| {
+                if is_sluicemq(context)? {
+                    plan::drift(context, file, files, *owner)
+                } else {
+                    rabbitmq::drift(context, file, &files)
                 }
-                files => plan::drift(context, file, files, *owner),
-            },
+            }),
             Self::Accept { id } => accept(context, id),
             Self::Export { from, adopt } => export(context, from.as_deref(), *adopt),
             Self::Why(queue) => why(context, queue),
         }
     }
-}
-
-/// Reads files that a broker will judge further.
-fn read(file: &Path) -> Result<PolicyFiles> {
-    report(file, settings::load_policies(file))
-}
-
-/// Returns the errors of the files, or prints their warnings.
-fn report(file: &Path, files: Result<PolicyFiles, SettingsError>) -> Result<PolicyFiles> {
-    let files = files.map_err(|error| {
-        let errors: Vec<String> = error.errors.iter().map(ToString::to_string).collect();
-        Failure::new(EX_DATAERR, format!("{} is not valid", file.display()))
-            .why_each(errors)
-            .next_step("see config/policies.yaml for all supported keys")
-    })?;
-    for warning in &files.warnings {
-        print_error(&format!("warning: {}", escape::line(&warning.to_string())));
-    }
-    Ok(files)
 }
 
 fn link_errors(kind: LinkFile, link: &DeclaredLink) -> Vec<ParameterError> {
@@ -172,55 +160,63 @@ fn link_errors(kind: LinkFile, link: &DeclaredLink) -> Vec<ParameterError> {
 }
 
 fn check(context: &CommandContext, file: &Path, fails_on_warning: bool) -> Result<()> {
-    let files = settings::check_policies(file, &link_errors, QueueKind::Classic);
+    let found = settings::check_policy_sets(file, &link_errors, QueueKind::Classic);
+    let found = found.map_err(|error| sets::invalid(file, &error))?;
+    sets::run_each(context, file, found, |files| {
+        check_set(context, file, files, fails_on_warning)
+    })
+}
+
+fn check_set(
+    context: &CommandContext,
+    file: &Path,
+    files: PolicyFiles,
+    fails_on_warning: bool,
+) -> Result<()> {
     let PolicyFiles {
         state, warnings, ..
-    } = report(file, files)?;
+    } = files;
     if fails_on_warning && !warnings.is_empty() {
         return Err(plan::has_warnings(file, warnings.len()));
     }
-    let mut summary = format!(
-        "{}, defaults for {}",
+    let summary = format!(
+        "{}, defaults for {}; {}",
         count_of(state.policies.len(), "policies"),
-        count_of(state.defaults.len(), "virtual hosts")
+        count_of(state.defaults.len(), "virtual hosts"),
+        definitions::summarize_counts(&json!(state.objects.definitions))
     );
-    if let Some(objects) = &state.objects {
-        summary = format!(
-            "{summary}; {}",
-            definitions::summarize_counts(&json!(objects.definitions))
-        );
-    }
     context.print_status(format!("{} is valid: {summary}", file.display()));
     Ok(())
 }
 
-fn apply(context: &CommandContext, file: &Path, prune: bool, accepts_loss: bool) -> Result<()> {
-    let mut files = read(file)?;
-    if files
-        .state
-        .policies
-        .iter()
-        .any(|own| own.policy.has_additive_fields())
-    {
-        require_additive_policies(context)?;
-    }
-    let prunes = prune || files.state.objects.as_ref().is_some_and(|own| own.prune);
+fn apply(
+    context: &CommandContext,
+    file: &Path,
+    mut files: PolicyFiles,
+    prune: bool,
+    accepts_loss: bool,
+) -> Result<()> {
+    let prunes = prune || files.state.objects.prune;
     if prunes && !files.blank_files.is_empty() {
         let what = format!("cannot prune policies with {}", file.display());
         let blank = files.blank_files.iter().map(ToString::to_string);
         return Err(Failure::new(EX_DATAERR, what).why_each(blank.collect()));
     }
-    match &mut files.state.objects {
-        Some(objects) => objects.prune = prunes,
-        None => return version_1::apply(context, file, &files, prune),
+    if !is_sluicemq(context)? {
+        return rabbitmq::apply(context, file, &files, prune);
     }
+    files.state.objects.prune = prunes;
     plan::apply(context, file, files, accepts_loss)
+}
+
+/// The product's name does not tell, because a node can identify as RabbitMQ.
+fn is_sluicemq(context: &CommandContext) -> Result<bool> {
+    Ok(optional(context.client()?.get("/api/setting-hints"))?.is_some())
 }
 
 /// Refuses to send an additive policy to RabbitMQ, which would store it as an ordinary one.
 pub(super) fn require_additive_policies(context: &CommandContext) -> Result<()> {
-    // The product's name does not tell, because a node can identify as RabbitMQ.
-    if optional(context.client()?.get("/api/setting-hints"))?.is_some() {
+    if is_sluicemq(context)? {
         return Ok(());
     }
     Err(

@@ -1,4 +1,4 @@
-//! Reads what `version: 2` adds to a policy file: users, vhosts with their contents, and consents.
+//! Reads what a policy file has besides policies: users, vhosts with their contents, and consents.
 
 use broker_core::consequences::{Cause, LOSS_CAUSES, Limit, Loss};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
@@ -122,7 +122,7 @@ impl<'v> Entry<'v> {
 
 impl Reader<'_> {
     pub(super) fn objects(&mut self) -> &mut DesiredObjects {
-        self.read.state.objects.get_or_insert_default()
+        &mut self.read.state.objects
     }
 
     fn definitions(&mut self) -> &mut Definitions {
@@ -143,7 +143,7 @@ impl Reader<'_> {
                     Some(first) => self.refuse(
                         path,
                         format!(
-                            "{} says the opposite; it applies to all files",
+                            "{} says the opposite; it applies to all files of a set",
                             first.display()
                         ),
                     ),

@@ -1,11 +1,12 @@
 //! Walks the trees of policy files, and collects their errors with positions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
 use broker_core::VhostName;
 use broker_core::definitions::ImportedObject;
 use broker_core::desired_state::Violation;
+use broker_core::metadata::{FileObject, SetName};
 use broker_core::policy::PolicyScope;
 use broker_core::policy_value::PolicyValue;
 use broker_core::setting_table::{Setting, Unit, Values};
@@ -15,22 +16,23 @@ use sha2::{Digest, Sha256};
 
 use super::{LinkCheck, PolicyFiles, objects, to_policy_value};
 use crate::blank_file::{BlankFile, FileKind};
-use crate::error::{Diagnostic, Problem, SettingsError};
+use crate::error::{Diagnostic, Problem};
 use crate::key_path::KeyPath;
 use crate::keys;
 use crate::layer::LayerSource;
 use crate::scalar::{ByteSize, TimeSpan};
 use crate::yaml::{self, LocateTarget};
 
-pub(super) const TOP_KEYS: [&str; 2] = ["version", "vhosts"];
+/// The key with the name of a file's set.
+pub(super) const NAME: &str = "name";
+pub(super) const TOP_KEYS: [&str; 4] = ["version", NAME, "adopt_from", "vhosts"];
 pub(super) const VHOST_KEYS: [&str; 3] = ["policies", "operator_policies", "defaults"];
 
 /// A file that has been read.
 struct Source {
     path: PathBuf,
     text: LayerSource,
-    /// Whether it has `version: 2`.
-    is_strict: bool,
+    has_version_2: bool,
     /// The errors found in it, including those beyond the limit that are not reported.
     error_count: usize,
 }
@@ -39,8 +41,10 @@ pub(super) struct Reader<'a> {
     pub(super) read: PolicyFiles,
     pub(super) errors: Vec<Diagnostic>,
     pub(super) check_link: LinkCheck<'a>,
-    /// The position of each vhost of version 2 in the definitions.
+    /// The position of each vhost in the definitions.
     pub(super) vhost_positions: HashMap<VhostName, usize>,
+    /// The members of [`PolicyFiles::versioned_vhosts`].
+    versioned: HashSet<VhostName>,
     sources: Vec<Source>,
     /// The position in `sources` of the file that paths refer to.
     current: usize,
@@ -49,20 +53,23 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(check_link: LinkCheck<'a>) -> Self {
+    pub(super) fn new(check_link: LinkCheck<'a>, name: Option<SetName>) -> Self {
+        let mut read = PolicyFiles::default();
+        read.state.objects.name = name;
         Self {
-            read: PolicyFiles::default(),
+            read,
             errors: Vec::new(),
             check_link,
             vhost_positions: HashMap::new(),
+            versioned: HashSet::new(),
             sources: Vec::new(),
             current: 0,
             places: HashMap::new(),
         }
     }
 
-    pub(super) fn file(&mut self, path: &Path, text: String) {
-        let (tree, path) = (yaml::read(&text), path.to_owned());
+    pub(super) fn file(&mut self, path: &Path, text: String, tree: Result<Value, yaml::YamlError>) {
+        let path = path.to_owned();
         let name = path.file_name().unwrap_or_default().as_encoded_bytes();
         let digest = Sha256::new_with_prefix(name).chain_update(&text).finalize();
         self.read.digests.push(digest.into());
@@ -74,7 +81,7 @@ impl<'a> Reader<'a> {
                 text,
             },
             path,
-            is_strict: false,
+            has_version_2: false,
             error_count: 0,
         });
         match tree {
@@ -93,31 +100,64 @@ impl<'a> Reader<'a> {
 
     /// Checks the files against each other, unless an error may have left an object out. With a
     /// default queue type, it also tries them on an empty broker.
-    pub(super) fn finish(
-        mut self,
-        default_type: Option<QueueKind>,
-    ) -> Result<PolicyFiles, SettingsError> {
+    pub(super) fn check(&mut self, default_type: Option<QueueKind>) {
         if self.errors.is_empty() {
             self.check_references();
         }
         if let Some(default_type) = default_type.filter(|_| self.errors.is_empty()) {
             self.check_outcome(default_type);
         }
-        if self.errors.is_empty() {
-            Ok(self.read)
-        } else {
-            Err(SettingsError {
-                errors: self.errors,
-            })
+    }
+
+    /// Returns the text of each file.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
+        self.sources.iter().filter_map(|source| match &source.text {
+            LayerSource::File { text, .. } => Some(text.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Returns the file that defines an object, or another one of the set if only its parent has an entry.
+    pub(super) fn file_of(&mut self, object: &FileObject) -> PathBuf {
+        self.go_to([&ImportedObject::of_file_object(object)].into_iter());
+        self.path().to_owned()
+    }
+
+    /// Reports an object that another set defines in the file `first`.
+    pub(super) fn refuse_overlap(&mut self, object: &FileObject, first: &Path) {
+        let object = ImportedObject::of_file_object(object);
+        let path = self.go_to([&object].into_iter());
+        let first = first.display();
+        self.refuse(
+            &path,
+            format!(
+                "{object} is also defined by another set, in {first}; remove it from one of them"
+            ),
+        );
+    }
+
+    fn set_name(&mut self, path: &KeyPath, value: &Value) -> Option<SetName> {
+        let name = SetName::try_from(self.text(path, value)?);
+        name.map_err(|why| self.refuse(path, why)).ok()
+    }
+
+    fn adopt_from(&mut self, path: &KeyPath, value: &Value) {
+        let Some(items) = value.as_sequence() else {
+            let hint = "put them in brackets".to_owned();
+            return self.bad_value(path, value, "a list of names of sets", Some(hint));
+        };
+        for (nth, item) in items.iter().enumerate() {
+            let name = self.set_name(&path.item(nth), item);
+            self.objects().adopt_from.extend(name);
         }
     }
 
     fn check_references(&mut self) {
-        let is_strict = |object: &ImportedObject| {
+        let needs_definitions = |object: &ImportedObject| {
             let place = self.places.get(object);
-            place.is_some_and(|(file, _)| self.sources[*file].is_strict)
+            place.is_none_or(|(file, _)| self.sources[*file].has_version_2)
         };
-        for violation in self.read.state.check(is_strict) {
+        for violation in self.read.state.check(needs_definitions) {
             self.report_violation(violation);
         }
     }
@@ -145,7 +185,11 @@ impl<'a> Reader<'a> {
     fn report_violation(&mut self, violation: Violation) {
         let entry = self.go_to(violation.object.iter());
         let path = (violation.keys.iter()).fold(entry, |path, key| path.child(key));
-        self.refuse(&path, violation.reason);
+        if violation.is_warning {
+            self.warn(&path, violation.reason);
+        } else {
+            self.refuse(&path, violation.reason);
+        }
     }
 
     fn source(&self) -> &Source {
@@ -154,11 +198,6 @@ impl<'a> Reader<'a> {
 
     pub(super) fn path(&self) -> &Path {
         &self.source().path
-    }
-
-    /// Returns whether the file has `version: 2`.
-    pub(super) fn is_strict(&self) -> bool {
-        self.source().is_strict
     }
 
     pub(super) fn error_count(&self) -> usize {
@@ -170,34 +209,41 @@ impl<'a> Reader<'a> {
         match tree.get("version").map(|value| (value, value.as_u64())) {
             None | Some((_, Some(1))) => {}
             Some((_, Some(2))) => {
-                self.sources[self.current].is_strict = true;
-                self.objects();
+                self.sources[self.current].has_version_2 = true;
+                self.read.versioned_vhosts.get_or_insert_default();
             }
             Some((other, _)) => {
                 return self.bad_value(&root.child("version"), other, "1 or 2", None);
             }
         }
-        let known = self.known_keys(&TOP_KEYS, &objects::TOP_KEYS);
+        let known = [&TOP_KEYS[..], &objects::TOP_KEYS[..]].concat();
         for (key, value) in self.section(&root, tree, &known) {
             let path = root.child(key);
             match key {
                 "version" => {}
+                // The file has come to this reader by its name, so that is only checked.
+                NAME => {
+                    self.set_name(&path, value);
+                }
+                "adopt_from" => self.adopt_from(&path, value),
                 "vhosts" => {
                     for (name, vhost) in self.section(&path, value, &["virtual host names"]) {
                         self.vhost(&path.child(name), &VhostName::new(name), vhost);
                     }
                 }
                 _ if known.contains(&key) => self.top_level_objects(&path, key, value),
-                _ => self.report_other_key(&root, key, &known, &objects::TOP_KEYS),
+                _ => self.report_unknown_key(&root, key, &known),
             }
         }
     }
 
     fn vhost(&mut self, path: &KeyPath, vhost: &VhostName, value: &Value) {
-        if self.is_strict() {
-            self.declare_vhost(path, vhost);
+        self.declare_vhost(path, vhost);
+        if self.source().has_version_2 && self.versioned.insert(vhost.clone()) {
+            let versioned = self.read.versioned_vhosts.get_or_insert_default();
+            versioned.push(vhost.clone());
         }
-        let known = self.known_keys(&VHOST_KEYS, &objects::VHOST_KEYS);
+        let known = [&VHOST_KEYS[..], &objects::VHOST_KEYS[..]].concat();
         for (key, value) in self.section(path, value, &known) {
             let below = path.child(key);
             match key {
@@ -207,36 +253,9 @@ impl<'a> Reader<'a> {
                 }
                 "defaults" => self.defaults(&below, vhost, value),
                 _ if known.contains(&key) => self.vhost_objects(&below, vhost, key, value),
-                _ => self.report_other_key(path, key, &known, &objects::VHOST_KEYS),
+                _ => self.report_unknown_key(path, key, &known),
             }
         }
-    }
-
-    fn known_keys(
-        &self,
-        common: &[&'static str],
-        of_version_2: &[&'static str],
-    ) -> Vec<&'static str> {
-        let more = of_version_2.iter().filter(|_| self.is_strict());
-        common.iter().chain(more).copied().collect()
-    }
-
-    fn report_other_key(
-        &mut self,
-        path: &KeyPath,
-        key: &str,
-        known: &[&str],
-        of_version_2: &[&str],
-    ) {
-        if of_version_2.contains(&key) {
-            let why = "this key needs `version: 2` at the top of the file".to_owned();
-            return self.report(
-                &path.child(key),
-                LocateTarget::Key,
-                Problem::Refused { why },
-            );
-        }
-        self.report_unknown_key(path, key, known);
     }
 
     fn diagnostic(&self, path: &KeyPath, target: LocateTarget, problem: Problem) -> Diagnostic {
@@ -416,7 +435,7 @@ impl<'a> Reader<'a> {
         unit: Option<Unit>,
         value: &Value,
     ) -> Option<PolicyValue> {
-        if self.is_strict()
+        if self.source().has_version_2
             && unit == Some(Unit::Milliseconds)
             && let Some(number) = bare_number(value).filter(|number| *number > 0)
         {

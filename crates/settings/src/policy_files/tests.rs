@@ -406,7 +406,6 @@ fn a_mistake_in_version_2_is_named_with_its_line_and_the_next_step() {
     let dir = PolicyDir::new();
     for (right, wrong, line, expected) in [
         ("version: 2", "version: 3", 2, "expected 1 or 2"),
-        ("version: 2", "", 3, "needs `version: 2`"),
         (
             "    bindings:",
             "    bindigs:",
@@ -545,7 +544,36 @@ fn a_short_duration_without_a_unit_is_a_warning_in_version_1() {
     for (value, warnings) in [("7", 1), ("7ms", 0), ("60000", 0)] {
         let text = ORDERS.replace("delivery-limit: 5", &format!("expires: {value}"));
         let read = load_policies(&dir.write("policies.yaml", &text)).expect("no errors");
-        assert_eq!(read.warnings.len(), warnings, "{value}");
+        let found = read.warnings.iter().map(ToString::to_string);
+        let found = found.filter(|text| text.contains("milliseconds"));
+        assert_eq!(found.count(), warnings, "{value}");
+    }
+}
+
+#[test]
+fn a_valid_file_asks_for_the_same_with_and_without_its_version() {
+    let dir = PolicyDir::new();
+    let [with, without] = [EVERYTHING, &EVERYTHING.replace("version: 2", "")]
+        .map(|text| load_policies(&dir.write("policies.yaml", text)).expect("no errors"));
+    assert_eq!(with.state, without.state);
+    assert_eq!(without.warnings, []);
+}
+
+#[test]
+fn without_a_version_a_duration_may_lack_its_unit_and_an_undefined_reference_is_a_warning() {
+    let dir = PolicyDir::new();
+    for (right, wrong, warnings) in [
+        ("x-message-ttl: 1h", "x-message-ttl: 60000", 0),
+        ("exchange: events}}", "exchange: event}}", 1),
+        ("source: events", "source: nothing", 1),
+        ("[{user: app, write", "[{user: ap, write", 1),
+    ] {
+        let text = EVERYTHING.replace(right, wrong);
+        assert_eq!(dir.errors(&text).len(), 1, "{wrong}");
+        let path = dir.write("policies.yaml", &text.replace("version: 2", ""));
+        let read = load_policies(&path).expect("no errors");
+        assert_eq!(read.warnings.len(), warnings, "{wrong}");
+        check_policies(&path, &|_, _| Vec::new(), QueueKind::Classic).expect("no errors");
     }
 }
 
@@ -660,4 +688,53 @@ fn an_invalid_hash_and_an_external_entry_with_a_type_are_errors() {
             "{errors:?}"
         );
     }
+}
+
+/// Returns the name of each set in the directory `d`, and whether it is valid.
+fn sets_in(dir: &PolicyDir, known: &SetFiles) -> Vec<(String, bool)> {
+    let sets = load_policy_sets(&dir.0.path().join("d"), &|_, _| Vec::new(), known);
+    Vec::from_iter(sets.expect("a directory").iter().map(|set| {
+        let name = set.name().as_ref().map(ToString::to_string);
+        (name.unwrap_or_default(), set.errors.is_empty())
+    }))
+}
+
+#[test]
+fn an_error_belongs_to_the_set_of_its_file_even_if_the_name_cannot_be_read() {
+    let dir = PolicyDir::new();
+    dir.write("d/a.yaml", "name: a\nvhosts: {a: {}}");
+    let name = "b".to_owned().try_into().expect("a valid name");
+    let known = SetFiles::from([(Some(name), ["b.yaml".into()].into())]);
+    let expected = [("a".to_owned(), true), ("b".to_owned(), false)];
+    for text in ["name: b\nvhots: {}", "name: b\nvhosts: {"] {
+        dir.write("d/b.yaml", text);
+        assert_eq!(sets_in(&dir, &SetFiles::new()), expected, "{text}");
+    }
+    for text in ["nmae: b", "name: b c", "name: [b", "{\"name\": \"b\""] {
+        dir.write("d/b.yaml", text);
+        assert_eq!(sets_in(&dir, &known), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_check_refuses_an_object_that_two_sets_define_but_not_a_vhost_that_both_name() {
+    let dir = PolicyDir::new();
+    let check = |queue: &str| {
+        dir.write("d/a.yaml", "name: a\nvhosts: {v: {queues: [{name: q}]}}");
+        dir.write(
+            "d/b.yaml",
+            &format!("name: b\nvhosts:\n  v:\n    queues:\n      - name: {queue}"),
+        );
+        check_policies(
+            &dir.0.path().join("d"),
+            &|_, _| Vec::new(),
+            QueueKind::Classic,
+        )
+    };
+    assert_eq!(check("r").expect("no errors").files.len(), 2);
+    let error = check("q").expect_err("an error").to_string();
+    assert!(
+        error.contains("b.yaml:5:") && error.contains("a.yaml; remove it"),
+        "{error}"
+    );
 }

@@ -1,4 +1,4 @@
-//! Asks the broker what policy files would do, and applies files of version 2 as one change.
+//! Asks the broker what policy files would do, and applies them as one change.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -44,7 +44,13 @@ fn post_plan(context: &CommandContext, files: &PolicyFiles, owner: Option<Owner>
         None => "",
     };
     let path = format!("{}{query}", api_path(["policy-files", "plan"]));
-    Ok(context.client()?.post(&path, &json!(files.state))?)
+    let plan = context.client()?.post(&path, &json!(files.state))?;
+    if plan["set"] != json!(files.state.objects.name) {
+        return Err(Failure::new(EX_DATAERR, "the broker has no named sets")
+            .why("it runs a release before 0.6.0, and would ignore `name`")
+            .next_step("finish its upgrade, or remove `name` from the files"));
+    }
+    Ok(plan)
 }
 
 /// Requests a plan. A password that is not available here counts as unchanged.
@@ -95,10 +101,9 @@ pub(super) fn plan(
     fail_on: FailOn,
 ) -> Result<()> {
     let file_warnings = files.warnings.len();
-    let is_version_2 = files.state.objects.is_some();
     let plan = request(context, file, files, owner)?;
     context.print_result(&plan, || plan_text(&plan))?;
-    if is_version_2 && owner.is_none() {
+    if owner.is_none() {
         context.print_status(match plan["owner"].as_str() {
             Some("client") => {
                 "planned for `policy apply`; for the broker's own files, add --owner broker"
@@ -111,18 +116,22 @@ pub(super) fn plan(
             .into_iter()
             .filter(|own| own.is_loss && !own.is_accepted),
     );
-    if is_version_2 && !losses.is_empty() {
+    if losses.iter().any(|loss| loss.accept_loss.is_some()) {
         context.print_status("this waits for consent; to give it in the files, add:");
         context.print_status("accept_loss:");
         for entry in losses.iter().filter_map(|own| own.accept_loss.as_ref()) {
             context.print_status(format!("  - {entry}"));
         }
     }
+    if fail_on.loss && losses.iter().any(|loss| loss.accept_loss.is_none()) {
+        let what = format!("{} would prune what other files may need", file.display());
+        return Err(Failure::new(EX_DATAERR, what)
+            .next_step("give each team's files a `name`, or apply them with --accept-loss"));
+    }
     if fail_on.loss && !losses.is_empty() {
         let what = format!("{} would destroy stored messages", file.display());
-        return Err(Failure::new(EX_DATAERR, what).next_step(
-            "correct the files, or consent in them with `accept_loss`, which needs `version: 2`",
-        ));
+        return Err(Failure::new(EX_DATAERR, what)
+            .next_step("correct the files, or consent in them with `accept_loss`"));
     }
     let warnings = file_warnings
         + consequences(&plan)
@@ -182,6 +191,11 @@ pub(super) fn apply(
     files
         .insert_link_secrets()
         .map_err(|why| missing_secrets(file, vec![why]))?;
+    if files.state.objects.name.is_some() {
+        // A broker that ignores the name would prune the objects of the files that have none.
+        post_plan(context, &files, Some(Owner::Client))
+            .map_err(|failure| failure.while_doing(&format!("apply {}", file.display())))?;
+    }
     let path = format!(
         "{}?accept_loss={accepts_loss}",
         api_path(["policy-files", "apply"])
@@ -204,13 +218,6 @@ pub(super) fn apply(
         context.print_status("nothing to change");
     }
     context.print_result(&plan, || text + &consequences_text(&plan))
-}
-
-/// Lists what applying files of version 1 would do to messages, if the broker can tell.
-pub(super) fn consequences_of_applying(context: &CommandContext, files: &PolicyFiles) -> String {
-    let plan = post_plan(context, files, Some(Owner::Client));
-    plan.map(|plan| consequences_text(&plan))
-        .unwrap_or_default()
 }
 
 fn plan_text(plan: &Value) -> String {
