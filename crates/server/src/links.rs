@@ -4,9 +4,11 @@ use std::path::Path;
 
 use bridge::{Bridges, BridgesOptions, FileParameter, RemoteAccess};
 use broker::Broker;
+use broker_core::metadata::SetFiles;
 use broker_core::parameter_error::ParameterError;
 use settings::{
-    BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, PolicyFiles, Settings, SettingsError,
+    BlankFile, DeclaredLink, FileKind, Fingerprint, LinkFile, PolicyFiles, PolicySet, Settings,
+    SettingsError,
 };
 
 use crate::failure::Failure;
@@ -63,11 +65,14 @@ pub(crate) fn read_file(
 }
 
 /// Reads policy files, and validates their shovels and upstreams too.
-pub(crate) fn load_policies(path: &Path) -> Result<PolicyFiles, SettingsError> {
-    settings::load_policies_with(path, &errors_in)
+pub(crate) fn load_policy_sets(
+    path: &Path,
+    known: &SetFiles,
+) -> Result<Vec<PolicySet>, SettingsError> {
+    settings::load_policy_sets(path, &errors_in, known)
 }
 
-/// Like [`load_policies`], with warnings about what the files would do in a new broker.
+/// Like [`load_policy_sets`], as one summary with warnings about what the files would do in a new broker.
 pub(crate) fn check_policies(
     path: &Path,
     settings: &Settings,

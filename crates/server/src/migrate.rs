@@ -1,7 +1,5 @@
 //! What the data and the backups of earlier releases mean to this one.
 
-use std::path::PathBuf;
-
 use broker_core::Metadata;
 use management_api::text::version;
 use serde::Serialize;
@@ -12,13 +10,6 @@ use serde_json::{Map, Value, json};
 /// recorded `0.1.0`, and release 0.1.0 could not make backups.
 pub(crate) fn backup_version(release: &str, commit: Option<&str>) -> String {
     version(if release == "0.1.0" { "0.2.0" } else { release }, commit)
-}
-
-/// Returns whether the upgrade adds policy files that nobody may have meant to apply. Releases before
-/// 0.4.0 did not read `*.yml`.
-pub(crate) fn adds_policy_files(metadata: &Metadata, files: &[PathBuf]) -> bool {
-    let is_yml = |file: &PathBuf| file.extension().is_some_and(|own| own == "yml");
-    metadata.is_newly_upgraded() && files.iter().any(is_yml)
 }
 
 /// Returns whether a broker that remembers no user may have had some. Releases before 0.3.0 did not

@@ -9,6 +9,7 @@ mod rule;
 use std::collections::BTreeMap;
 
 use broker::{Broker, FILE_REVISIONS_PREFIX};
+use broker_core::metadata::SetName;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{Metadata, MetadataChange, Refusal};
 use serde::Serialize;
@@ -37,19 +38,13 @@ impl FileSet {
             Self::Defaults => "defaults",
         }
     }
-
-    fn history_parameter(self) -> String {
-        format!("{FILE_REVISIONS_PREFIX}{}", self.name())
-    }
-
-    fn node_parameter(self, node: u64) -> String {
-        format!("{}.{node}", self.history_parameter())
-    }
 }
 
 /// The revisions of this node's files.
 pub(crate) struct FileRevisions {
     broker: Broker,
+    /// Each named set of policy files has revisions of its own.
+    set_name: Option<SetName>,
     /// What this run has read of each set. `None` stands for no files.
     own: BTreeMap<FileSet, Option<Revision>>,
     /// The last id that an operator has accepted; see [`FileRevisions::accept_id`].
@@ -58,11 +53,31 @@ pub(crate) struct FileRevisions {
 
 impl FileRevisions {
     pub(crate) fn new(broker: Broker) -> Self {
+        Self::of_policy_set(broker, None)
+    }
+
+    pub(crate) fn of_policy_set(broker: Broker, set_name: Option<SetName>) -> Self {
         Self {
             broker,
+            set_name,
             own: BTreeMap::new(),
             accepted: None,
         }
+    }
+
+    fn name(&self, set: FileSet) -> String {
+        match &self.set_name {
+            Some(name) => format!("{}:{name}", set.name()),
+            None => set.name().to_owned(),
+        }
+    }
+
+    fn history_parameter(&self, set: FileSet) -> String {
+        format!("{FILE_REVISIONS_PREFIX}{}", self.name(set))
+    }
+
+    fn node_parameter(&self, set: FileSet, node: u64) -> String {
+        format!("{}.{node}", self.history_parameter(set))
     }
 
     /// Records that this node has this revision, and returns whether it may apply it.
@@ -87,7 +102,7 @@ impl FileRevisions {
         };
         let before = self.node_revision(set, node);
         let own = self.history(set).record(before.as_ref(), &contents);
-        self.write(set.node_parameter(node), &own).await?;
+        self.write(self.node_parameter(set, node), &own).await?;
         // Of two nodes that start at once, the later one to write sees both records.
         let mut nodes = BTreeMap::from([(node, own.clone())]);
         for other in self.broker.cluster_nodes() {
@@ -98,16 +113,16 @@ impl FileRevisions {
         // A node removes only its own links, so each may have files of its own.
         let is_admitted = history.admits((&contents, &own), &nodes, occasion)
             || set == FileSet::Links && history.admits_own(&contents, &own)
-            || self.accepted == Some(accept_id(set, &revision, &history));
+            || self.accepted == Some(accept_id(&self.name(set), &revision, &history));
         if !is_admitted {
             tracing::warn!(
-                files = set.name(),
+                files = self.name(set).as_str(),
                 "this node's files are not applied, because the cluster has later ones; give all \
                  nodes the same files"
             );
         } else if history.current() != Some(&revision) {
             history.push(&contents, &own);
-            self.write(set.history_parameter(), &history).await?;
+            self.write(self.history_parameter(set), &history).await?;
         }
         self.set_own(set, Some(revision));
         Ok(is_admitted)
@@ -141,7 +156,7 @@ impl FileRevisions {
     /// once the cluster has applied any other files.
     pub(crate) fn accept_id(&self, set: FileSet) -> Option<String> {
         let own = self.own(set).filter(|_| self.differs(set))?;
-        Some(accept_id(set, own, &self.history(set)))
+        Some(accept_id(&self.name(set), own, &self.history(set)))
     }
 
     /// Lets the files with this id pass the next [`FileRevisions::admit`].
@@ -156,14 +171,14 @@ impl FileRevisions {
 
     fn history(&self, set: FileSet) -> History {
         let metadata = self.broker.metadata();
-        let text = text_of(&metadata, &set.history_parameter());
+        let text = text_of(&metadata, &self.history_parameter(set));
         text.and_then(migrate::read_history).unwrap_or_default()
     }
 
     fn node_revision(&self, set: FileSet, node: u64) -> Option<NodeRevision> {
         let history = self.history(set);
         let metadata = self.broker.metadata();
-        let text = text_of(&metadata, &set.node_parameter(node))?;
+        let text = text_of(&metadata, &self.node_parameter(set, node))?;
         migrate::read_node_revision(text, history.revisions())
     }
 
@@ -181,8 +196,8 @@ impl FileRevisions {
     }
 }
 
-fn accept_id(set: FileSet, revision: &Revision, history: &History) -> String {
-    let id = Revision::of(&(set.name(), revision, history.generation()));
+fn accept_id(name: &str, revision: &Revision, history: &History) -> String {
+    let id = Revision::of(&(name, revision, history.generation()));
     id.short().to_owned()
 }
 

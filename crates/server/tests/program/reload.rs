@@ -186,38 +186,15 @@ fn a_broken_policy_file_ends_the_start() {
 }
 
 #[test]
-fn policies_wait_for_their_virtual_host() {
+fn a_file_without_a_version_creates_its_virtual_host() {
     let dir = temp_dir();
     let file = dir.path().join("policies.yaml");
     fs::write(&file, policies("limit", 5).replace("  /:", "  later:")).expect("written");
     let (_program, management) = start(&dir.path().join("data"), &file);
-    let status = json(management, "/api/reload");
-    let fault = status["policies"]["faults"][0].as_str().unwrap_or_default();
-    assert!(fault.contains("\"later\""), "{status}");
-    http(management, "PUT", "/api/vhosts/later", "");
-    until(
-        || http(management, "GET", "/api/policies/later/limit", "").0,
-        |status| *status == 200,
+    assert_eq!(
+        json(management, "/api/policies/later/limit")["origin"],
+        "file"
     );
-}
-
-#[test]
-fn a_missing_virtual_host_holds_back_only_its_own_policies_unless_it_may_be_a_misspelling() {
-    let dir = temp_dir();
-    let file = dir.path().join("policies.yaml");
-    let of_vhosts = |names: &[&str]| {
-        let policy = "{policies: [{name: limit, pattern: q, definition: {max-length: 5}}]}";
-        let vhosts = names.iter().map(|name| format!("  {name}: {policy}\n"));
-        format!("vhosts:\n{}", String::from_iter(vhosts))
-    };
-    fs::write(&file, of_vhosts(&["/", "later"])).expect("written");
-    let (_program, management) = start(&dir.path().join("data"), &file);
-    let status = || http(management, "GET", "/api/policies/%2F/limit", "").0;
-    assert_eq!(status(), 200);
-    fs::write(&file, of_vhosts(&["misspelled"])).expect("written");
-    let (code, refusal) = http(management, "POST", "/api/reload", "");
-    assert!(code == 400 && refusal.contains("misspelled"), "{refusal}");
-    assert_eq!(status(), 200);
 }
 
 #[test]
