@@ -325,7 +325,7 @@ fn a_lower_limit_needs_consent_if_it_also_limits_the_dead_letter_queue() {
     fixture.sluicectl(0, "policy plan p.yaml --fail-on-loss");
     fixture.write("p.yaml", &text.replace("^orders$", "^orders"));
     let (_, refusal) = fixture.sluicectl(65, "policy apply p.yaml");
-    assert!(refusal.contains("would be destroyed"), "{refusal}");
+    assert!(refusal.contains("LOSS: queue 'orders'"), "{refusal}");
     assert_eq!(fixture.broker.channel().ready("orders"), 10);
 }
 
@@ -349,8 +349,10 @@ fn apply_refuses_a_loss_without_consent() {
     assert_eq!(fixture.broker.channel().ready("orders"), 10);
     fixture.sluicectl(0, "policy apply p.yaml --accept-loss");
     fixture.broker.channel().expect_ready("orders", 4);
-    let (_, declared) =
-        fixture.sluicectl(0, "declare policy p --pattern ^orders$ --key max-length=1");
+    let (_, declared) = fixture.sluicectl(
+        0,
+        "declare policy p --pattern ^orders$ --key max-length=1 --accept-loss",
+    );
     assert!(declared.contains("drops 3 of 4 messages"), "{declared}");
     assert!(
         fixture

@@ -1,11 +1,11 @@
 //! Plans what policy files do to a running broker. The reloader uses it for the broker's own files, and
 //! the HTTP API for those that a client sends.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 
 use auth::{HashedPassword, HashingAlgorithm};
 use broker::{Broker, FILE_REVISIONS_PREFIX};
-use broker_core::consequences::{self, Contents, Effect, Loss, Warning};
+use broker_core::consequences::{self, Effect, Losses, Transition, Warning};
 use broker_core::definitions::{ImportError, ImportNote, ImportedObject};
 use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
 use broker_core::metadata::{FileOwner, Metadata, MetadataChange, QueueId};
@@ -14,7 +14,7 @@ use broker_core::value_checks;
 use broker_core::{Refusal, UserName};
 use management_api::Consequence;
 
-use crate::cluster::{expiring_queues, links};
+use crate::cluster::links;
 use crate::render;
 
 /// Returns the name of the global parameter that exists while the change with this id waits for consent.
@@ -30,7 +30,7 @@ pub struct PlannedFiles {
     /// What it does to messages, with the losses first, and the warnings about the result.
     pub consequences: Vec<Consequence>,
     /// The losses that need consent.
-    pub unaccepted: BTreeSet<Loss>,
+    pub unaccepted: Losses,
     /// The queues and delay stores whose deletion is no loss, because they were empty.
     empty_queues: Vec<QueueId>,
 }
@@ -44,6 +44,9 @@ pub enum FilesError {
     /// A link or a password hash is invalid, or another set defines an object.
     #[error("{0}")]
     Invalid(String),
+    /// The planning was cut short.
+    #[error("the node is stopping")]
+    Stopping,
 }
 
 impl PlannedFiles {
@@ -68,7 +71,7 @@ impl PlannedFiles {
             for part in change.parts() {
                 check_part(part, &before, &plan.after, owner)?;
             }
-            found = current_consequences(broker, &before, &plan.after);
+            found = wait_for_preview(broker, before.clone(), plan.after.clone())?;
         }
         let (accepted, mut warnings) = state.valid_consents(&before, owner);
         let named = state.named_objects();
@@ -83,13 +86,16 @@ impl PlannedFiles {
         warnings.extend(state.warnings_about_other_sets(&plan.after, owner, &plan.policies));
         let mut rendered = Vec::from_iter(plan.doubtful.iter().map(doubtful_removal));
         rendered.extend(render::consequences(&found, &warnings, &accepted));
-        let losses = found.iter().filter_map(|own| own.loss());
+        let losses = found
+            .iter()
+            .filter(|found| found.loss().is_some_and(|loss| !accepted.contains(&loss)));
         Ok(Self {
             empty_queues: found
                 .iter()
                 .filter_map(|own| deleted_empty_queue(own, &before))
                 .collect(),
-            unaccepted: losses.filter(|loss| !accepted.contains(loss)).collect(),
+            unaccepted: Losses::of(losses)
+                .with_removals(plan.doubtful.iter().map(ToString::to_string)),
             consequences: rendered,
             plan,
         })
@@ -176,38 +182,22 @@ fn deleted_empty_queue(found: &consequences::Consequence, before: &Metadata) -> 
     }
 }
 
-/// Returns the consequences of a change, by the counts that the queues' leaders have now. It waits for
-/// them, so it must run on the blocking pool.
-pub(crate) fn current_consequences(
+/// Returns the consequences of a change. It waits for the queues' leaders, so it must run on the blocking pool.
+fn wait_for_preview(
     broker: &Broker,
-    before: &Metadata,
-    after: &Metadata,
-) -> Vec<consequences::Consequence> {
-    let mut queues = BTreeSet::new();
-    let possible = consequences::between(before, after, |queue| {
-        queues.insert(queue);
-        None
+    before: Metadata,
+    after: Metadata,
+) -> Result<Vec<consequences::Consequence>, FilesError> {
+    let broker = broker.clone();
+    // In a task, the timers of the preview end without a panic if the runtime shuts down.
+    let preview = tokio::spawn(async move {
+        let (before, after) = (&before, &after);
+        broker.preview(&Transition { before, after }).await
     });
-    if possible.is_empty() {
-        return possible;
-    }
-    let (broker, (sender, receiver)) = (broker.clone(), std::sync::mpsc::channel());
-    // Unlike `block_on`, a task ends without a panic if the runtime shuts down.
-    tokio::spawn(async move {
-        let queues = Vec::from_iter(queues);
-        let counts = broker.current_queue_counts(&queues).await;
-        let filled = counts.iter().filter(|(_, own)| own.messages() > 0);
-        let expiring = expiring_queues::gather(&broker, filled.map(|(id, _)| *id).collect()).await;
-        // The receiver waits below.
-        let _ = sender.send((counts, expiring));
-    });
-    let (counts, expiring) = receiver.recv().unwrap_or_default();
-    consequences::between(before, after, |queue| {
-        Some(Contents {
-            counts: *counts.get(&queue)?,
-            expires: expiring.get(&queue).copied(),
-        })
-    })
+    let preview = tokio::runtime::Handle::current()
+        .block_on(preview)
+        .map_err(|_| FilesError::Stopping)?;
+    Ok(preview.consequences)
 }
 
 /// Makes the checks that applying a change to the metadata does not.

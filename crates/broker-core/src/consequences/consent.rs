@@ -54,6 +54,14 @@ impl Losses {
         Self(entries.collect())
     }
 
+    /// Adds removals that need consent although they destroy no message.
+    #[must_use]
+    pub fn with_removals(mut self, removals: impl Iterator<Item = impl Hash>) -> Self {
+        self.0
+            .extend(removals.map(|removal| (fingerprint(&removal), None)));
+        self
+    }
+
     /// Reads the text that `Display` writes.
     pub fn parse(text: &str) -> Option<Self> {
         let entry = |entry: &str| {

@@ -500,12 +500,8 @@ impl<'a> ImportPlanner<'a> {
         let current = self
             .existing_vhost(&vhost)
             .and_then(|found| found.policies(scope).find(&policy.name));
-        if self.source == Source::Other
-            && policy.additive.is_none()
-            && let Some(stored) = current.map(Policy::form)
-        {
-            policy.additive = stored.additive;
-            policy.until_ms = policy.until_ms.take().or(stored.until_ms);
+        if self.source == Source::Other {
+            policy.keep_stored_fields(current);
         }
         let is_unchanged = current.is_some_and(|current| {
             let wanted = Policy::parse(&policy, scope, current.origin, &vhost);

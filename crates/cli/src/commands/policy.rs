@@ -22,6 +22,7 @@ use settings::{DeclaredLink, LinkFile, PolicyFiles};
 
 pub(super) use self::change::{Change, plan_lines};
 use self::plan::{FailOn, Owner};
+use super::consent::AcceptLoss;
 use super::definitions;
 use super::queue::QueueArgument;
 use crate::command_context::CommandContext;
@@ -64,9 +65,8 @@ pub(crate) enum Policy {
         /// virtual hosts that it names and in --vhost.
         #[arg(long)]
         prune: bool,
-        /// Apply the file even if that destroys stored messages, or prunes what other files may need.
-        #[arg(long)]
-        accept_loss: bool,
+        #[command(flatten)]
+        accept_loss: AcceptLoss,
     },
     /// Compare the broker with a policy file; exit with code 65 if they differ.
     Drift {
@@ -127,7 +127,7 @@ impl Policy {
                 prune,
                 accept_loss,
             } => sets::for_each(context, file, |files| {
-                apply(context, file, files, *prune, *accept_loss)
+                apply(context, file, files, *prune, accept_loss)
             }),
             Self::Drift {
                 file: FileArgument { file },
@@ -194,7 +194,7 @@ fn apply(
     file: &Path,
     mut files: PolicyFiles,
     prune: bool,
-    accepts_loss: bool,
+    accept_loss: &AcceptLoss,
 ) -> Result<()> {
     let prunes = prune || files.state.objects.prune;
     if prunes && !files.blank_files.is_empty() {
@@ -206,7 +206,7 @@ fn apply(
         return rabbitmq::apply(context, file, &files, prune);
     }
     files.state.objects.prune = prunes;
-    plan::apply(context, file, files, accepts_loss)
+    plan::apply(context, file, files, accept_loss)
 }
 
 /// The product's name does not tell, because a node can identify as RabbitMQ.

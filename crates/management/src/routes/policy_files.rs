@@ -11,11 +11,12 @@ use broker_core::metadata::{FileOwner, MetadataChange, SetId};
 use serde_json::{Value, json};
 
 use super::RouteTable;
+use super::change::{LISTED_DEFAULT, preview_of_listed, refusal_of};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::file_changes::{FilesError, PlannedFiles, consent_parameter};
-use crate::http::flags::{ACCEPT_LOSS, Flags};
+use crate::http::flags::Flags;
 use crate::http::list::ListQuery;
 use crate::http::methods::{post, put};
 use crate::http::operation_spec::QueryParameter;
@@ -26,8 +27,6 @@ use crate::state::Api;
 
 /// How often a request plans again because other files were applied meanwhile.
 const ATTEMPTS_MAX: usize = 5;
-/// The number of losses that a refusal lists.
-const LOSSES_LISTED_MAX: usize = 10;
 
 const PLAN_QUERY: &[QueryParameter] = &[QueryParameter {
     name: "owner",
@@ -57,6 +56,7 @@ async fn read_state(body: RequestBody) -> Result<DesiredState> {
 fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedFiles> {
     PlannedFiles::new(api.broker(), state, owner).map_err(|error| match error {
         FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
+        FilesError::Stopping => ApiError::Unavailable(error.to_string()),
         other => ApiError::bad_request(other.to_string()),
     })
 }
@@ -113,23 +113,9 @@ async fn apply(
     for _ in 0..ATTEMPTS_MAX {
         api.require_current_metadata().await?;
         let files = authorized_plan(&api, &caller, state.clone(), FileOwner::Client).await?;
-        if !files.plan.doubtful.is_empty() && !flags.has(ACCEPT_LOSS) {
-            let mut losses = files.unaccepted_texts();
-            losses.truncate(LOSSES_LISTED_MAX);
-            return Err(ApiError::Precondition(format!(
-                "nothing was applied, because files without a `name` may be pruning what others need: \
-                 {}; consent with `accept_loss`",
-                losses.join("; ")
-            )));
-        }
-        if !files.unaccepted.is_empty() && !flags.has(ACCEPT_LOSS) {
-            let mut losses = files.unaccepted_texts();
-            losses.truncate(LOSSES_LISTED_MAX);
-            return Err(ApiError::Precondition(format!(
-                "nothing was applied, because stored messages would be destroyed: {}; consent with \
-                 `accept_loss`",
-                losses.join("; ")
-            )));
+        if !flags.consent.covers(&files.unaccepted) {
+            let preview = preview_of_listed(files.consequences, &files.unaccepted, LISTED_DEFAULT);
+            return Err(refusal_of(preview, &flags.consent));
         }
         if files.plan.change.is_some()
             && files.apply(api.broker(), caller.broker_user()).await? == 0
@@ -194,5 +180,8 @@ fn render_plan(files: &PlannedFiles, set: &SetId) -> Value {
     // The CSV output of every `sluicectl` has the keys in alphabetical order, so a new one must come last.
     plan["to_adopt"] = json!(files.plan.adopted);
     plan["consequences"] = json!(files.consequences);
+    if !files.unaccepted.is_empty() {
+        plan["consent"] = json!(files.unaccepted.to_string());
+    }
     plan
 }

@@ -3,10 +3,8 @@
 //!
 //! A request is a global parameter, so that any node can accept the answer.
 
-use std::collections::BTreeSet;
-
 use broker::Broker;
-use broker_core::consequences::Loss;
+use broker_core::consequences::Losses;
 use broker_core::metadata::SetName;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{MetadataChange, Refusal};
@@ -19,7 +17,7 @@ use crate::revisions::Revision;
 pub(super) struct ConsentRequest {
     set: Option<SetName>,
     revision: Revision,
-    losses: BTreeSet<Loss>,
+    losses: Losses,
 }
 
 impl ConsentRequest {
@@ -28,15 +26,12 @@ impl ConsentRequest {
     pub(super) fn new(
         set: Option<SetName>,
         revision: &Revision,
-        mut losses: BTreeSet<Loss>,
+        losses: Losses,
         earlier: Option<&Self>,
     ) -> Self {
         let earlier = earlier.filter(|own| own.revision == *revision);
-        losses.extend(
-            earlier
-                .into_iter()
-                .flat_map(|own| own.losses.iter().cloned()),
-        );
+        let widened = earlier.map(|earlier| earlier.losses.widened_to(&losses));
+        let losses = widened.unwrap_or(losses);
         Self {
             set,
             revision: revision.clone(),

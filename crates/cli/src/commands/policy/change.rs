@@ -3,8 +3,9 @@
 use management_api::{Client, ClientError, PlannedChange, PolicyNames, PolicyPlan};
 use serde_json::{Value, json};
 
-use super::plan::{consequence_line, fields_that_differ, format_setting};
+use super::plan::{fields_that_differ, format_setting};
 use super::rabbitmq::normalize;
+use crate::commands::consent::consequence_line;
 use crate::failure::is_not_found;
 
 /// The number of queues, and of exchanges, among which the listed ones are chosen.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use settings::PolicyFiles;
 
 use crate::command_context::CommandContext;
+use crate::commands::consent::{self, AcceptLoss, consequence_line};
 use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::output::{bytes, cell, count_of, duration_ms};
@@ -182,7 +183,7 @@ pub(super) fn apply(
     context: &CommandContext,
     file: &Path,
     mut files: PolicyFiles,
-    accepts_loss: bool,
+    accept_loss: &AcceptLoss,
 ) -> Result<()> {
     let unread = |error: settings::SettingsError| {
         missing_secrets(file, error.errors.iter().map(ToString::to_string).collect())
@@ -196,21 +197,14 @@ pub(super) fn apply(
         post_plan(context, &files, Some(Owner::Client))
             .map_err(|failure| failure.while_doing(&format!("apply {}", file.display())))?;
     }
-    let path = format!(
-        "{}?accept_loss={accepts_loss}",
-        api_path(["policy-files", "apply"])
-    );
+    let path = accept_loss.add_to(context, &api_path(["policy-files", "apply"]));
     let plan = context
         .client()?
         .post(&path, &json!(files.state))
         .map_err(|error| match error {
-            ClientError::Refused {
-                status: 412,
-                reason,
-                ..
-            } => Failure::new(EX_DATAERR, format!("cannot apply {}", file.display()))
-                .why(reason)
-                .next_step("correct the files, or repeat the command with --accept-loss"),
+            ClientError::NeedsConsent(needed) => {
+                consent::refusal_of(&needed.preview, &format!("apply {}", file.display()))
+            }
             other => Failure::from(other).while_doing(&format!("apply {}", file.display())),
         })?;
     let text = changes_text(&plan) + &adoption_text(&plan);
@@ -249,16 +243,6 @@ fn consequences_text(plan: &Value) -> String {
     } else {
         format!("\nconsequences:\n{lines}")
     }
-}
-
-pub(super) fn consequence_line(consequence: &Consequence) -> String {
-    let label = match (consequence.is_loss, consequence.is_accepted) {
-        (false, _) if consequence.is_warning => "warning: ",
-        (false, _) => "",
-        (true, false) => "LOSS: ",
-        (true, true) => "accepted loss: ",
-    };
-    format!("{label}{}", escape::line(&consequence.text))
 }
 
 fn object_name(object: &Value) -> String {
