@@ -289,6 +289,8 @@ fn queue(
         policy: _,
         operator_policy: _,
         additive_policies: _,
+        // The import takes it from the arguments.
+        initial_offset: _,
         settings: _,
     } = record;
     let is_unbound = || {
