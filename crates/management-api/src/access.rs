@@ -30,6 +30,10 @@ pub struct WhoAmI {
     pub tags: Vec<String>,
     /// Whether the user is in the broker's internal user database.
     pub is_internal_user: bool,
+    /// With `permissions=true`, which of `configure`, `write` and `read` the user has on the queue or the
+    /// exchange of the query. Without one, those that the user may have on any name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permissions: Option<Vec<String>>,
 }
 
 /// A user's permissions in a virtual host.

@@ -9,8 +9,10 @@ use axum::response::Response;
 use broker_core::Metadata;
 use broker_core::VhostName;
 use broker_core::metadata::MetadataChange;
+use broker_core::permission::Operation;
 use broker_core::policy_value::PolicyValue;
 use broker_core::queue::QueueCounts;
+use broker_core::refusal::{Permission, ResourceKind};
 use management_api::{
     ClusterName, Context, ExchangeType, Listener, ObjectTotals, Overview, QueueTotals,
     SampleRetentionPolicies, WhoAmI,
@@ -23,16 +25,42 @@ use crate::base::blocking::run_blocking;
 use crate::cluster::peers::queries::{self, NodeSummary};
 use crate::cluster::peers::{self, TrafficSelection};
 use crate::cluster::traffic::{ClusterTraffic, Traffic};
-use crate::error::Result;
+use crate::error::{ApiError, Result};
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::http::json_body::Body;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
+use crate::http::operation_spec::QueryParameter;
 use crate::options::ListenerInfo;
 use crate::render::runtime_version::{CRYPTO_LIB_VERSION, RUNTIME_FULL_VERSION, RUNTIME_VERSION};
 use crate::render::{self, stats};
 use crate::state::Api;
 use crate::statistics::{HISTORY_S, MESSAGES, READY, UNACKED};
+
+const WHOAMI_QUERY: &[QueryParameter] = &[
+    QueryParameter {
+        name: "permissions",
+        json_type: "boolean",
+        description: "Also return the user's permissions on one object, or else those that it may have on any.",
+    },
+    QueryParameter {
+        name: "vhost",
+        json_type: "string",
+        description: "The virtual host of that object.",
+    },
+    QueryParameter {
+        name: "queue",
+        json_type: "string",
+        description: "Its name, if it is a queue. It need not exist.",
+    },
+    QueryParameter {
+        name: "exchange",
+        json_type: "string",
+        description: "Its name, if it is an exchange. It need not exist.",
+    },
+];
+
+const PERMISSIONS: [Permission; 3] = [Permission::Configure, Permission::Write, Permission::Read];
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -50,7 +78,10 @@ pub(super) fn paths() -> RouteTable {
         )
         .route("/version", get(version))
         .route("/extensions", get(extensions))
-        .route("/whoami", get(whoami).returns::<WhoAmI>())
+        .route(
+            "/whoami",
+            get(whoami).with_query(WHOAMI_QUERY).returns::<WhoAmI>(),
+        )
 }
 
 async fn overview(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
@@ -319,10 +350,79 @@ async fn extensions() -> Json<Vec<BTreeMap<String, String>>> {
     Json(Vec::new())
 }
 
-async fn whoami(caller: Caller) -> Json<WhoAmI> {
-    Json(WhoAmI {
+async fn whoami(
+    mut caller: Caller,
+    query: ListQuery,
+    State(api): State<Api>,
+) -> Result<Json<WhoAmI>> {
+    let object = (
+        query.get("vhost"),
+        query.get("queue"),
+        query.get("exchange"),
+    );
+    let permissions = match object {
+        _ if !query.is_on("permissions") => None,
+        (None, None, None) => Some(possible_permissions(&api, &caller)),
+        (Some(vhost), Some(name), None) => {
+            Some(permissions_on(&api, &mut caller, vhost, ResourceKind::Queue, name).await)
+        }
+        (Some(vhost), None, Some(name)) => {
+            Some(permissions_on(&api, &mut caller, vhost, ResourceKind::Exchange, name).await)
+        }
+        _ => {
+            return Err(ApiError::bad_request(
+                "give 'vhost' with either 'queue' or 'exchange', or none of them",
+            ));
+        }
+    };
+    Ok(Json(WhoAmI {
         name: caller.user.to_string(),
         tags: render::strings(&caller.tags),
         is_internal_user: caller.is_internal(),
-    })
+        permissions: permissions.map(|found| found.iter().map(ToString::to_string).collect()),
+    }))
+}
+
+/// Returns the caller's permissions on one object. A vhost that does not exist looks like a foreign one.
+async fn permissions_on(
+    api: &Api,
+    caller: &mut Caller,
+    vhost: &str,
+    kind: ResourceKind,
+    name: &str,
+) -> Vec<Permission> {
+    caller.fetch_vhosts(api, Some(vhost)).await;
+    let (vhost, mut found) = (VhostName::new(vhost), Vec::new());
+    for permission in PERMISSIONS {
+        let operation = Operation::Single {
+            permission,
+            kind,
+            name,
+        };
+        if caller.authorize(api, &vhost, &operation).await.is_ok() {
+            found.push(permission);
+        }
+    }
+    found
+}
+
+/// Returns the permissions that the caller may have on some name. Only stored patterns can rule one out.
+fn possible_permissions(api: &Api, caller: &Caller) -> Vec<Permission> {
+    let Some(user) = caller.stored_user().filter(|_| !caller.is_operator) else {
+        return PERMISSIONS.to_vec();
+    };
+    let metadata = api.broker().metadata();
+    let is_possible = |permission: &Permission| {
+        let vhosts = metadata.vhosts();
+        let mut records = vhosts.filter_map(|vhost| metadata.permission(user, vhost.name()));
+        records.any(|record| {
+            let pattern = match permission {
+                Permission::Configure => &record.configure,
+                Permission::Write => &record.write,
+                Permission::Read => &record.read,
+            };
+            !matches!(pattern.as_str(), "" | "^$")
+        })
+    };
+    PERMISSIONS.into_iter().filter(is_possible).collect()
 }

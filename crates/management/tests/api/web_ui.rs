@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
+
 use crate::support::TestServer;
 
 /// Returns the files below a directory.
@@ -59,4 +61,28 @@ async fn every_file_of_the_ui_is_embedded() {
         served += 1;
     }
     assert!(served > 10, "{served}");
+}
+
+#[tokio::test]
+async fn whoami_says_which_buttons_would_be_refused() {
+    let server = TestServer::start().await;
+    let user = server.add_user("ann", "management").await;
+    let patterns = json!({"configure": "^$", "write": r"^amq\.default$", "read": "^orders"});
+    let admin = server.admin();
+    admin.update("/api/permissions/%2F/ann", patterns).await;
+    for (object, expected) in [
+        ("", json!(["write", "read"])),
+        ("&vhost=%2F&queue=orders.new", json!(["read"])),
+        ("&vhost=%2F&queue=bills", json!([])),
+        ("&vhost=%2F&exchange=amq.default", json!(["write"])),
+        ("&vhost=missing&queue=orders", json!([])),
+    ] {
+        let path = format!("/api/whoami?permissions=true{object}");
+        let found = user.get_json(&path).await;
+        assert_eq!(found["permissions"], expected, "{object}");
+    }
+    let plain = user.get_json("/api/whoami").await;
+    assert!(plain.get("permissions").is_none(), "{plain}");
+    user.expect_get(400, "/api/whoami?permissions=true&queue=orders")
+        .await;
 }
