@@ -14,6 +14,8 @@ export class Refusal extends Error {
     super(answer?.reason ?? `The request failed with HTTP status ${status}`);
     this.status = status;
     this.kind = answer?.error;
+    /** What the change would do, if it was refused because it needs consent. */
+    this.preview = status === 412 && answer?.consent ? answer : undefined;
   }
 
   get isOfLogin() {
@@ -116,9 +118,9 @@ async function begin(path, request) {
     throw new Refusal(0, { reason: 'The broker cannot be reached' });
   });
   if (!answer.ok) {
-    const { error, reason } = parsed(await textOf(answer)) ?? {};
+    const refusal = parsed(await textOf(answer)) ?? {};
     const subject = { names: path.split('?')[0].split('/').map(decodeURIComponent), to: parsed(request.body)?.to };
-    throw new Refusal(answer.status, { error, reason: reason && explain(reason, subject) });
+    throw new Refusal(answer.status, { ...refusal, reason: refusal.reason && explain(refusal.reason, subject) });
   }
   return answer;
 }

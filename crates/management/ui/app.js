@@ -5,6 +5,8 @@ import { refreshHeader } from './components/header.js';
 import { pageHeader } from './components/layout.js';
 import { refreshInterval, refreshToolbar, setUpToolbar } from './components/toolbar.js';
 import { element } from './elements.js';
+import { refused } from './parts.js';
+import { readAccessAnywhere } from './permissions.js';
 import { pageAt } from './routes.js';
 import { setUser } from './session.js';
 import { beginLogin, endSession, finishLogin, forgetSession, hasSession, isReturning, renewIfDue } from './single-sign-on.js';
@@ -27,6 +29,8 @@ let watch = 0;
 /** Reads the page again and again; a later call takes over from this one. */
 async function keepFresh() {
   const own = (watch += 1);
+  // The next page needs them, and the user may just have changed them.
+  readAccessAnywhere().catch(refused);
   while (own === watch) {
     if (!document.hidden) {
       await Promise.all([refreshHeader(), refreshToolbar(), ...parts.map((part) => part.refresh?.()?.catch(reportError))]);
@@ -81,7 +85,7 @@ async function enter(identified, refusedAs = 'Wrong user name or password') {
     const { name, tags } = await identified;
     setUser(name, tags);
     setUpToolbar();
-    await readVhosts();
+    await Promise.all([readVhosts(), readAccessAnywhere()]);
     login.hidden = true;
     pages.hidden = false;
     open();

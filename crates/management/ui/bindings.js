@@ -4,6 +4,7 @@ import { path, post, remove } from './api.js';
 import { link } from './elements.js';
 import { withNames } from './figures.js';
 import { action, form } from './parts.js';
+import { mayAnywhere } from './permissions.js';
 import { column, columns, list } from './table.js';
 
 const bindingPath = ({ vhost, source, destination_type: kind, destination }) =>
@@ -11,13 +12,17 @@ const bindingPath = ({ vhost, source, destination_type: kind, destination }) =>
 
 export const exchangeLink = (name, { vhost }) => link(name || '(default)', 'exchanges', vhost, name);
 
-export function bindingsList(caption, from) {
+/** A binding needs the read permission on its source, and the write permission on its destination. */
+export const mayBindFrom = (access) => access.includes('read') && mayAnywhere('write');
+export const mayBindTo = (access) => access.includes('write') && mayAnywhere('read');
+
+export function bindingsList(caption, from, mayUnbind) {
   return list(caption, from, [
     column('From exchange', 'source', exchangeLink),
     ...columns('routing_key', 'arguments'),
     column('To', 'destination', (name, binding) => (binding.destination_type === 'queue'
       ? link(name, 'queues', binding.vhost, name) : exchangeLink(name, binding))),
-    column('Actions', '', (_, binding) => unbind(binding.properties_key, binding)),
+    ...(mayUnbind ? [column('Actions', '', (_, binding) => unbind(binding.properties_key, binding))] : []),
   ]);
 }
 

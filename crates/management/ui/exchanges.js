@@ -1,16 +1,17 @@
 // Exchanges: the list, and one of them with its bindings.
 
 import { get, path, post, put, remove } from './api.js';
-import { bindForm, bindingsList, exchangeLink } from './bindings.js';
+import { bindForm, bindingsList, exchangeLink, mayBindFrom, mayBindTo } from './bindings.js';
 import { exchangeBadges } from './components/badges.js';
 import { formButton, requireNewName } from './components/form-dialog.js';
 import { exchangeChart, historyQuery } from './components/history.js';
 import { card, loaded } from './components/layout.js';
 import { delayedMessages } from './components/message-browser.js';
-import { element, link } from './elements.js';
+import { element, link, show } from './elements.js';
 import { withNames } from './figures.js';
 import { publishForm } from './messages.js';
 import { action, bareForm, facts, fields, live } from './parts.js';
+import { accessReader, mayAnywhere } from './permissions.js';
 import { column, columns, list, number, table, traffic } from './table.js';
 import { vhostField } from './vhosts.js';
 
@@ -28,8 +29,9 @@ export function exchangesPage() {
     { ...number('Delayed', 'messages_delayed'), isOptional: true },
     traffic('In', 'publish_in'),
     traffic('Out', 'publish_out'),
-  ], (vhost) => path`exchanges/${vhost}`, { bulk: [{
-    caption: 'Delete', noun: 'exchange', warning: 'Their bindings are deleted too.',
+  ], (vhost) => path`exchanges/${vhost}`, { bulk: mayAnywhere('configure') && [{
+    caption: 'Delete', noun: 'exchange', warning: 'Their bindings and their delayed messages are deleted too.',
+    appliesTo: (exchange) => !isBuiltIn(exchange),
     run: ({ vhost, name }) => remove(path`exchanges/${vhost}/${name}`),
   }] });
   const types = async () => (await get('overview?columns=exchange_types')).exchange_types.map(({ name }) => name);
@@ -46,27 +48,31 @@ export function exchangesPage() {
     await put(path`exchanges/${vhost}/${name}`, declaration);
     return { notice: `Exchange ${name} declared`, next: `#/${path`exchanges/${vhost}/${name}`}` };
   });
-  return { title: 'Exchanges', actions: [declare], parts: [exchanges] };
+  return { title: 'Exchanges', actions: [mayAnywhere('configure') && declare], parts: [exchanges] };
 }
 
 export function exchangePage(vhost, name) {
   const own = path`exchanges/${vhost}/${name}`;
-  const bindings = (end, caption) => bindingsList(caption, `${own}/bindings/${end}`);
+  const bindings = (end, caption, mayUnbind) => bindingsList(caption, `${own}/bindings/${end}`, mayUnbind);
   const note = 'The default exchange is bound to every queue by name and cannot be changed.';
-  const changes = name === '' ? [card('Bindings', note)] : [
-    bindings('source', 'Bindings from this exchange'),
-    bindings('destination', 'Bindings to this exchange'),
-    bindForm('Add a binding from this exchange', { vhost, source: name }),
-  ];
-  const actions = isBuiltIn({ name }) ? [] : [
-    action('Delete', `Delete exchange ${name}`,
-      withNames`Delete the exchange "${name}" in "${vhost}" with all its bindings?`, () => remove(own), '#/exchanges'),
-  ];
+  const changes = (access) => (name === '' ? [card('Bindings', note)] : [
+    bindings('source', 'Bindings from this exchange', mayBindFrom(access)),
+    bindings('destination', 'Bindings to this exchange', mayBindTo(access)),
+    ...(mayBindFrom(access) ? [bindForm('Add a binding from this exchange', { vhost, source: name })] : []),
+  ]);
+  const actions = element('div', { class: 'buttons' });
+  const readAccess = accessReader({ vhost, exchange: name || 'amq.default' });
+  async function read() {
+    const access = await readAccess();
+    show(actions, !isBuiltIn({ name }) && access.includes('configure') && action('Delete', `Delete exchange ${name}`,
+      withNames`Delete the exchange "${name}" in "${vhost}" with all its bindings?`, () => remove(own), '#/exchanges'));
+    return { ...await get(`${own}?${historyQuery('msg_rates')}`), access };
+  }
   return {
     title: name || '(default)',
     trail: [link('Exchanges', 'exchanges'), vhost],
-    actions,
-    parts: [loaded(`Exchange ${name}`, () => get(`${own}?${historyQuery('msg_rates')}`), ({ type }, current) => [
+    actions: [actions],
+    parts: [loaded(`Exchange ${name}`, read, ({ type, internal, access }, current) => [
       card('Details', live('Exchange', current, (exchange) => facts({
         Features: exchangeBadges(exchange),
         ...fields(exchange, 'type', 'arguments', 'messages_delayed'),
@@ -74,10 +80,10 @@ export function exchangePage(vhost, name) {
         'Unroutable messages': element('a', { href: `#/search?${new URLSearchParams({ vhost, exchange: name || 'amq.default' })}` }, 'List the latest'),
       }))),
       exchangeChart(current),
-      ...(type === 'x-delayed-message' ? [delayedMessages(vhost, name)] : []),
+      ...(type === 'x-delayed-message' && access.includes('read') ? [delayedMessages(vhost, name)] : []),
       card('Test routing', routeForm(own, vhost)),
-      publishForm(vhost, name),
-      ...changes,
+      ...(!internal && access.includes('write') ? [publishForm(vhost, name)] : []),
+      ...changes(access),
     ])],
   };
 }

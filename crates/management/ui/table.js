@@ -54,7 +54,7 @@ export function list(title, kind, all, ofVhost, options) {
   const view = views.get(kind) ?? { ...FIRST_VIEW };
   views.set(kind, view);
   const choice = columnChoice(kind, all, () => refresh());
-  const selection = options?.bulk && rowSelection(options.bulk);
+  const selection = options?.bulk?.length > 0 ? rowSelection(options.bulk) : undefined;
   async function read() {
     if (ofVhost && view.vhost !== chosenVhost()) {
       Object.assign(view, { page: 1, vhost: chosenVhost() });

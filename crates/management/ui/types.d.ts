@@ -53,9 +53,14 @@ export interface BulkAction {
   noun: string;
   /** What cannot be undone, if anything. */
   warning?: string;
+  /** Reads how many messages the action would delete; `undefined` if that is unknown. */
+  messagesOf?(row: Named): Promise<number | undefined>;
+  /** A row to which no action applies cannot be selected. */
+  appliesTo?(row: Named): boolean;
   run(row: Named): Promise<unknown>;
 }
 
+export type Access = 'configure' | 'write' | 'read';
 export type Table = Record<string, unknown>;
 export type Tone = 'neutral' | 'accent' | 'good' | 'warning' | 'bad';
 
@@ -64,6 +69,7 @@ export interface Named {
   vhost: string;
 }
 export interface Parameter extends Named {
+  origin?: string;
   value: Table;
 }
 /** Shovels or upstreams, as their forms need them. */
@@ -261,6 +267,8 @@ export interface Exchange extends Declared {
   internal: boolean;
 }
 export interface Queue extends Declared {
+  /** What the user may do with it. The queue's page adds this. */
+  access: Access[];
   state: string;
   paused_until_ms?: number;
   node: string;
@@ -408,7 +416,16 @@ export interface DiscardReport {
   newest_entry?: number;
   more: boolean;
 }
-export interface MoveReport {
+export interface MoveRequest extends MessageSelection {
+  to?: Record<string, string | undefined>;
+  cursor?: string;
+  tally?: string;
+  limit?: number;
+  rate?: number;
+  dry_run?: boolean;
+}
+export interface MoveReport extends ChangePreview {
+  tally?: string;
   examined: number;
   matched: number;
   moved: number;
@@ -523,9 +540,13 @@ export interface Consequence {
   is_loss: boolean;
   is_warning: boolean;
 }
-export interface PolicyPlan {
-  consequence_count: number;
-  consequences: Consequence[];
+export interface ChangePreview {
+  consequences?: Consequence[];
+  consequence_count?: number;
+  /** Present if the change would lose messages. */
+  consent?: string;
+}
+export interface PolicyPlan extends ChangePreview {
   queue_count: number;
   queues: PolicyChange[];
   exchange_count: number;
@@ -533,7 +554,16 @@ export interface PolicyPlan {
   overridden_count: number;
   overridden: Table[];
 }
-export interface ImportReport {
+export interface AwaitedConsent {
+  id: string;
+  losses: string[];
+  loss_count: number;
+}
+export interface ReloadStatus {
+  policies: { files: string[]; faults: string[] };
+  awaiting_consent?: AwaitedConsent[];
+}
+export interface ImportReport extends ChangePreview {
   created: Table[];
   changed: Table[];
   unchanged: number;

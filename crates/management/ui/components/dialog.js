@@ -28,9 +28,11 @@ export function openDialog(title, ...content) {
  * @returns {Promise<boolean>}
  */
 export function confirmed(question, caption, ...details) {
+  // The second click of a double click was meant for what was there before.
+  const onclick = (/** @type {MouseEvent} */ { detail }) => detail > 1 || dialog.close('yes');
   const dialog = openDialog(question, ...details, element('div', { class: 'buttons' },
     element('button', { type: 'button', autofocus: true, onclick: () => dialog.close() }, 'Cancel'),
-    element('button', { type: 'button', class: 'danger solid', onclick: () => dialog.close('yes') }, caption)));
+    element('button', { type: 'button', class: 'danger solid', onclick }, caption)));
   return new Promise((resolve) => dialog.addEventListener('close', () => resolve(dialog.returnValue === 'yes')));
 }
 

@@ -9,12 +9,12 @@ import { openDialog } from './dialog.js';
 import { button, note } from './layout.js';
 
 /**
- * The dialog stays open and shows the reason if `submit` is refused. Otherwise it closes, shows the
- * notice, and goes to the page `next` if there is one.
+ * The dialog stays open and shows the reason if `submit` is refused, and also stays if that returns
+ * nothing. Otherwise it closes, shows the notice, and goes to the page `next` if there is one.
  * @param {string} title The title of the dialog, and the accessible name of the button.
  * @param {string} caption The caption of the form's button.
  * @param {() => Field[] | Promise<Field[]>} fieldsOf Called each time the dialog opens.
- * @param {(values: Record<string, any>) => Promise<{notice: string, next?: string}>} submit
+ * @param {(values: Record<string, any>) => Promise<{notice: string, next?: string} | undefined>} submit
  * @param {string} [shortTitle] The caption of the button, if it is not the title.
  */
 export function formButton(title, caption, fieldsOf, submit, shortTitle = title) {
@@ -26,7 +26,10 @@ export function formButton(title, caption, fieldsOf, submit, shortTitle = title)
     isOpening = true;
     try {
       const form = bareForm(caption, await fieldsOf(), async (/** @type {Record<string, any>} */ values) => {
-        const { notice, next } = await submit(values);
+        const { notice, next } = await submit(values) ?? {};
+        if (notice === undefined) {
+          return 'Nothing was changed.';
+        }
         dialog.close();
         tell(visible(notice));
         if (next) {
@@ -104,7 +107,7 @@ export function requireUnchanged(opened, current) {
  * @param {string} title
  * @param {() => Promise<T | undefined>} read Returns only what the form would replace.
  * @param {(stored: T) => Field[] | Promise<Field[]>} fieldsOf
- * @param {(values: Record<string, any>, stored: T) => Promise<{notice: string}>} save
+ * @param {(values: Record<string, any>, stored: T) => Promise<{notice: string} | undefined>} save
  * @param {{caption?: string, shortTitle?: string}} [captions]
  */
 export function editButton(title, read, fieldsOf, save, { caption = 'Save', shortTitle = 'Edit' } = {}) {

@@ -4,6 +4,7 @@
 import { get, invalid, path } from '../api.js';
 import { element } from '../elements.js';
 import { bareForm } from '../parts.js';
+import { mayAnywhere } from '../permissions.js';
 import { parseJson } from '../values.js';
 import { openDiscardDialog } from './discard-dialog.js';
 import { button, card, note, onDemand } from './layout.js';
@@ -195,7 +196,7 @@ export function messageBrowser(queue, fields, verbs, onReload) {
     onReload?.();
   };
   const moves = element('div', { class: 'tools' },
-    verbs.map((verb) => button(`${verb}…`, () => openMoveDialog(verb, queue, chosen(), onDone), { class: verb === 'Redrive' && 'primary' })),
+    mayAnywhere('write') && verbs.map((verb) => button(`${verb}…`, () => openMoveDialog(verb, queue, chosen(), onDone), { class: verb === 'Redrive' && 'primary' })),
     button('Discard…', () => openDiscardDialog(queue, chosen(), onDone)),
     scope);
 

@@ -1,17 +1,23 @@
-// The dialog that redrives or moves messages, with a dry run and progress.
+// The dialog that redrives or moves messages. A dry run counts them, and the move then takes those.
 
-/** @import { Column, Content, Field, MessageSelection, MoveReport, Named } from '../types.js' */
-import { Refusal, get, path, post } from '../api.js';
+/** @import { ChangePreview, Column, Consequence, Content, Field, MessageSelection, MoveReport, MoveRequest, Named } from '../types.js' */
+import { get, invalid, path, post } from '../api.js';
 import { element, show } from '../elements.js';
 import { count, withNames } from '../figures.js';
 import { bareForm, refused } from '../parts.js';
 import { table } from '../table.js';
+import { consequenceTable, withConsent } from './consent.js';
 import { openDialog } from './dialog.js';
 import { button, counted, note } from './layout.js';
-import { countedSelection } from './message-selection.js';
+import { selectionFacts } from './message-selection.js';
 
 /**
- * @typedef {Pick<MoveReport, 'examined' | 'matched' | 'moved' | 'refused' | 'samples'> & {reasons: string[]}} Totals
+ * A move or a dry run, between two of its batches.
+ * @typedef {object} Run
+ * @property {MoveRequest} request That of the next batch. Its `limit` is what remains.
+ * @property {Pick<MoveReport, 'examined' | 'matched' | 'moved' | 'refused' | 'samples'> & {reasons: string[]}} totals
+ * @property {ChangePreview} preview The consequences of the batches that the request's `tally` includes.
+ * @property {Consequence[]} earlier Those of the batches before them.
  */
 
 const DRY_RUN = 'Dry run';
@@ -31,60 +37,58 @@ const BOUND_FIELDS = [
   ['rate', 'Messages per second', { type: 'number', min: 1, placeholder: 'no limit' }],
 ];
 
+/** @type {(request: MoveRequest) => Run} */
+const newRun = (request) => ({ request, totals: { examined: 0, matched: 0, moved: 0, refused: 0, samples: [], reasons: [] }, preview: {}, earlier: [] });
+
 /**
- * Sends one request per batch, and yields the totals after each.
+ * Sends the next batch of a run, and returns whether another one follows. An error leaves the run unchanged.
  * @param {string} address
- * @param {{limit?: number, rate?: number, after?: number, until?: number} & Record<string, unknown>} request
- * @returns {AsyncGenerator<Totals>}
+ * @param {Run} run
  */
-async function* batches(address, { limit, ...request }) {
-  /** @type {Totals} */
-  const totals = { examined: 0, matched: 0, moved: 0, refused: 0, samples: [], reasons: [] };
+async function sendBatch(address, run) {
+  const { request, totals } = run;
+  // With a rate, a request moves a second's worth, so that the progress is current and Stop is quick.
+  const most = Math.min(request.limit ?? Infinity, request.rate ?? Infinity);
   /** @type {MoveReport} */
-  let report;
-  let { after } = request;
-  /** @type {string | undefined} */
-  let cursor;
-  /**
-   * The newest message at the start. Without this bound, messages that are dead-lettered again would
-   * keep the loop going.
-   */
-  let { until } = request;
-  do {
-    // With a rate, a request moves a second's worth, so that the progress is current and Stop is quick.
-    const most = Math.min((limit ?? Infinity) - totals.matched, request.rate ?? Infinity);
-    const remaining = Number.isFinite(most) ? most : undefined;
-    report = /** @type {MoveReport} */ (await post(address, { ...request, after, cursor, until, limit: remaining }));
-    after = report.last_entry ?? after;
-    cursor = report.cursor;
-    until ??= report.newest_entry;
-    for (const key of /** @type {const} */ (['examined', 'matched', 'moved', 'refused'])) {
-      totals[key] += report[key];
-    }
-    totals.samples = [...totals.samples, ...report.samples].slice(0, SAMPLES_MAX);
-    totals.reasons = [...new Set([...totals.reasons, ...(report.reasons ?? [])])].slice(0, REASONS_MAX);
-    yield totals;
-  } while (report.more && totals.matched < (limit ?? Infinity));
+  const report = await post(address, { ...request, limit: Number.isFinite(most) ? most : undefined });
+  run.request = {
+    ...request,
+    after: report.last_entry ?? request.after,
+    cursor: report.cursor,
+    tally: report.tally,
+    // Without this bound, messages that are dead-lettered again would keep the run going.
+    until: request.until ?? report.newest_entry,
+    limit: request.limit && request.limit - report.matched,
+  };
+  run.preview = report;
+  for (const key of /** @type {const} */ (['examined', 'matched', 'moved', 'refused'])) {
+    totals[key] += report[key];
+  }
+  totals.samples = [...totals.samples, ...report.samples].slice(0, SAMPLES_MAX);
+  totals.reasons = [...new Set([...totals.reasons, ...(report.reasons ?? [])])].slice(0, REASONS_MAX);
+  return report.more && run.request.limit !== 0;
 }
 
 /**
- * @param {Totals} totals
- * @param {boolean} isDryRun
+ * @param {Run} run
  * @returns {Content[]}
  */
-function outcome({ examined, matched, moved, refused: left, samples, reasons }, isDryRun) {
+function outcome({ request: { dry_run: isDryRun }, totals: { examined, matched, moved, refused: left, samples, reasons }, preview, earlier }) {
   /** @type {Column<MoveReport['samples'][number]>[]} */
   const columns = [
     { title: 'Entry ID', field: 'entry' },
     { title: 'Would go to', field: 'to_exchange', show: (exchange, { to_routing_key: key }) =>
-      (exchange === '' ? `queue ${key}` : `exchange ${exchange} with routing key ${key}`) },
+      (exchange === '' ? withNames`queue ${key}` : withNames`exchange ${exchange} with routing key ${key}`) },
   ];
   const done = isDryRun ? `${counted(matched - left, 'message')} would be moved` : `${counted(moved, 'message')} moved`;
+  const { consequences = [], consequence_count: total = consequences.length } = preview;
   return [
     element('p', {}, element('strong', {}, done), `, of ${count(examined)} examined.`),
     left > 0 && element('p', { class: 'refusal' }, `${counted(left, 'message')} ${isDryRun ? 'would stay' : 'stayed'} here.`),
     ...reasons.map((reason) => note(reason)),
-    isDryRun && samples.length > 0 && table(matched - left > samples.length ? 'The first of them' : 'Destinations', columns, samples),
+    consequenceTable({ consequences: [...earlier, ...consequences], consequence_count: earlier.length + total }),
+    isDryRun && preview.consent && note('That is if no consumer makes room. You are asked before a message is lost.'),
+    isDryRun && samples.length > 0 && table(matched - left > samples.length ? 'The first destinations' : 'Destinations', columns, samples),
   ];
 }
 
@@ -95,8 +99,8 @@ function outcome({ examined, matched, moved, refused: left, samples, reasons }, 
  * @param {() => void} onMoved
  */
 export function openMoveDialog(verb, { vhost, name }, selection, onMoved) {
-  const { entries = [] } = selection;
-  const own = path`queues/${vhost}/${name}`;
+  const queuePath = path`queues/${vhost}/${name}`;
+  const address = `${queuePath}/${verb.toLowerCase()}`;
   const progress = element('progress', { 'aria-label': 'Progress' });
   const status = element('div', { class: 'stack', role: 'status' });
   let isStopped = false;
@@ -104,43 +108,96 @@ export function openMoveDialog(verb, { vhost, name }, selection, onMoved) {
     isStopped = true;
   });
   const running = element('div', { class: 'tools', hidden: true }, progress, stop);
+  /**
+   * The request that takes what the last dry run has counted, while the form still says the same.
+   * @type {MoveRequest | undefined}
+   */
+  let planned;
+  /** @type {Run | undefined} */
+  let current;
+
+  /** @param {MoveRequest | undefined} request */
+  function plan(request) {
+    planned = request;
+    start.disabled = !request;
+  }
+
+  /**
+   * Sends the remaining batches, and returns whether it has come to their end.
+   * @param {Run} run
+   * @param {string} query
+   */
+  async function finish(run, query) {
+    let more = true;
+    while (more && !isStopped && dialog.open) {
+      more = await sendBatch(`${address}?${query}`, run);
+      if (run === current) {
+        const { examined, matched } = run.totals;
+        progress.value = run.request.dry_run ? examined : matched;
+        show(status, outcome(run));
+      }
+    }
+    return !more;
+  }
+
+  /** @param {Run} run */
+  async function dryRun(run) {
+    const { request } = run;
+    progress.max = Math.max(1, (await get(`${queuePath}?columns=messages`)).messages ?? 0);
+    const isFinished = await finish(run, '');
+    if (isFinished && run === current && run.totals.matched > 0) {
+      plan({ ...request, dry_run: false, until: run.request.until, limit: run.totals.matched });
+    }
+    return isFinished;
+  }
+
+  /**
+   * The dry run's consent is not used, because consumers may make room, so that nothing is lost.
+   * @param {Run} run
+   */
+  async function move(run) {
+    progress.max = run.request.limit;
+    const done = await withConsent({
+      question: withNames`${verb} the remaining messages of "${name}"?`,
+      caption: verb,
+      send: (query) => finish(run, query),
+      async previewRest(ofBatch) {
+        // The new consent is for the remaining messages, so the tally starts again.
+        Object.assign(run, { request: { ...run.request, tally: undefined }, preview: {}, earlier: [...run.earlier, ...(run.preview.consequences ?? [])] });
+        const rest = newRun({ ...run.request, rate: undefined, dry_run: true });
+        if (!(await finish(rest, '')) || !dialog.open) {
+          return undefined;
+        }
+        return rest.preview.consent ? rest.preview : ofBatch;
+      },
+    });
+    return done?.result;
+  }
 
   /**
    * @param {Record<string, any>} values
    * @param {string} pressed
    */
   async function submit({ kind, name: target, routing_key: key, limit, rate }, pressed) {
-    const isDryRun = pressed !== verb;
     if (kind === 'queue' && key) {
-      throw new Refusal(0, { reason: 'A routing key applies only to an exchange. Clear it, or choose an exchange.' });
+      throw invalid('A routing key applies only to an exchange. Clear it, or choose an exchange.');
     }
-    const request = {
-      ...scope.bounded(),
-      to: kind && { [kind]: target, routing_key: key || undefined },
-      limit,
-      rate: isDryRun ? undefined : rate,
-      dry_run: isDryRun,
-    };
-    /** @type {Content[]} */
-    let shown = [];
-    isStopped = false;
+    const to = kind && { [kind]: target, routing_key: key || undefined };
+    const run = newRun(planned && pressed === verb ? { ...planned, rate } : { ...selection, to, limit, dry_run: true });
+    const { dry_run: isDryRun } = run.request;
+    // A count is used up by the first attempt, even if that ends halfway.
+    plan(undefined);
+    [current, isStopped, running.hidden] = [run, false, false];
     show(status);
     progress.removeAttribute('value');
-    running.hidden = false;
     try {
-      progress.max = Math.max(1, entries.length || ((await get(`${own}?columns=messages`)).messages ?? 0));
-      for await (const totals of batches(`${own}/${verb.toLowerCase()}`, request)) {
-        progress.value = Math.max(entries.length > 0 ? totals.matched : totals.examined, limit ? (progress.max * totals.matched) / limit : 0);
-        shown = outcome(totals, isDryRun);
-        show(status, shown);
-        if (isStopped || !dialog.open) {
-          break;
-        }
+      const isFinished = await (isDryRun ? dryRun : move)(run);
+      if (run === current) {
+        show(status, outcome(run), note(isFinished ? 'Finished.' : `Stopped. To go on, start with ${DRY_RUN}.`));
       }
-      show(status, shown, note(isStopped ? 'Stopped.' : 'Finished.'));
     } catch (error) {
       // What earlier batches moved stays moved, so their totals remain above the reason.
-      show(status, shown, refused(error));
+      show(status, run.totals.examined > 0 && outcome(run), refused(error));
     } finally {
       running.hidden = true;
     }
@@ -150,12 +207,27 @@ export function openMoveDialog(verb, { vhost, name }, selection, onMoved) {
     return '';
   }
 
-  const scope = countedSelection(own, selection);
+  function askForDryRun() {
+    plan(undefined);
+    show(status, note(`${DRY_RUN} counts the messages, and shows where they would go. ${verb} then takes those.`));
+  }
+
+  /** @type {HTMLFormElement} */
+  const form = bareForm([DRY_RUN, verb], verb === 'Move' ? [...TARGET_FIELDS, ...BOUND_FIELDS] : BOUND_FIELDS, submit);
+  const [tryOut, start] = form.querySelectorAll('button');
+  // A count must never describe other values than the form has. The rate does not change it.
+  form.addEventListener('input', ({ target }) => {
+    if (target !== form.elements.namedItem('rate') && current?.request.dry_run) {
+      [current, isStopped] = [undefined, true];
+      askForDryRun();
+    }
+  });
+  askForDryRun();
   const dialog = openDialog(withNames`${verb} messages of ${name}`,
     note(verb === 'Redrive' && 'Each dead letter returns to the queue that it was dead-lettered from, higher priorities first. ',
-      'A message leaves this queue only after its destination has confirmed it.'),
-    scope.node,
-    bareForm([DRY_RUN, verb], verb === 'Move' ? [...TARGET_FIELDS, ...BOUND_FIELDS] : BOUND_FIELDS, submit),
-    running,
-    status);
+      'A message leaves this queue only after its destination has confirmed it. Those that arrive after the dry run stay.'),
+    selectionFacts(selection), form, running, status);
+  if (verb === 'Redrive') {
+    form.requestSubmit(tryOut);
+  }
 }

@@ -2,7 +2,9 @@
 
 /** @import { BrokerNode, Content } from '../types.js' */
 import { Refusal, path, post, remove } from '../api.js';
+import { withConsent } from './consent.js';
 import { confirmedButton, formButton } from './form-dialog.js';
+import { note } from './layout.js';
 
 /**
  * The request succeeds even if single replica groups refuse the change, so each result is checked.
@@ -16,19 +18,21 @@ function requireAllChanged(results) {
 }
 
 /** @param {string} name */
-const forgetButton = (name) => formButton(`Forget node ${name}`, 'Forget', () => [
-  ['typed', 'Name of the node', {
-    required: true, help: 'The node is removed from the cluster for good, and its classic queues are deleted. Type its name to confirm.',
-  }],
-  ['acceptsLoss', 'Accept the loss of messages', {
-    type: 'checkbox', help: 'Without this, nothing changes if queues would lose their majority, and those queues are listed.',
-  }],
-], async ({ typed, acceptsLoss }) => {
+const forgetButton = (name) => formButton(`Forget node ${name}`, 'Continue', () => [
+  ['typed', 'Name of the node', { required: true, help: 'Type its name to confirm. The next step lists what happens to its queues.' }],
+], async ({ typed }) => {
   if (typed !== name) {
     throw new Refusal(0, { reason: `Type ${name} to confirm.` });
   }
-  await remove(`${path`cluster/nodes/${name}`}?accept_loss=${acceptsLoss}`);
-  return { notice: `Node ${name} removed from the cluster`, next: '#/nodes' };
+  const address = path`cluster/nodes/${name}`;
+  const forgotten = await withConsent({
+    question: `Remove the node ${name} from the cluster for good?`,
+    caption: 'Forget',
+    preview: await post(`${address}/plan`),
+    details: [note('Its classic queues are deleted. Make sure that the node cannot start again with its data.')],
+    send: (query) => remove(`${address}?${query}`),
+  });
+  return forgotten && { notice: `Node ${name} removed from the cluster`, next: '#/nodes' };
 }, 'Forget');
 
 /**

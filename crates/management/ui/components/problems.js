@@ -32,6 +32,9 @@ function routeOf({ kind, object: { type, name, vhost = '' } }) {
   if (!may('monitoring')) {
     return undefined;
   }
+  if (kind === 'files-await-consent') {
+    return ['policies'];
+  }
   const tab = {
     'memory-alarm': ['memory'], 'disk-alarm': ['disk'], 'disk-filling': ['disk'], 'store-limit': ['disk'], 'temp-limit': ['disk'],
   }[kind] ?? [];

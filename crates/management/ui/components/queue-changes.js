@@ -1,48 +1,44 @@
 // Changes to an existing queue: overrides of single settings, and its arguments.
 
-/** @import { AdditivePolicy, Column, Consequence, Content, Field, PolicyPlan, Queue, QueueWhy, Table } from '../types.js' */
+/** @import { AdditivePolicy, ChangePreview, Column, Content, Field, Queue, QueueWhy, Table } from '../types.js' */
 import { Refusal, get, path, put, remove } from '../api.js';
 import { element } from '../elements.js';
-import { count, duration, withNames } from '../figures.js';
-import { action, moveOn, tell } from '../parts.js';
+import { duration, withNames } from '../figures.js';
+import { moveOn, tell } from '../parts.js';
 import { may } from '../session.js';
 import { number, table } from '../table.js';
-import { confirmed } from './dialog.js';
-import { editButton, formButton } from './form-dialog.js';
-import { badge, button, counted, note, sentence } from './layout.js';
+import { withConsent, withWarning } from './consent.js';
+import { editButton, formButton, requireUnchanged } from './form-dialog.js';
+import { button, counted, note } from './layout.js';
 import { readHints, settingsEditor } from './settings-editor.js';
 
 /** @param {Queue} queue */
 const pathOf = ({ vhost, name }) => path`queues/${vhost}/${name}`;
 
 /**
- * @param {PolicyPlan} plan
- * @returns {Content}
+ * Previews a change with its dry run, and makes it.
+ * @param {import('./consent.js').Change<ChangePreview>} wanted
+ * @param {string} done What to say afterwards.
+ * @returns {Promise<{notice: string} | undefined>} `undefined` if the user has cancelled it.
  */
-export function consequenceTable({ consequences, consequence_count: total }) {
-  const caption = total > consequences.length ? `Consequences (the first ${count(consequences.length)} of ${count(total)})` : 'Consequences';
-  /** @type {Column<Consequence>[]} */
-  const columns = [{ title: 'What happens', field: 'text', show: (text, { is_loss: isLoss, is_warning: isWarning }) =>
-    element('span', { class: 'badges' }, isLoss && badge('destroys messages', 'bad'), isWarning && badge('warning', 'warning'), sentence(text)) }];
-  return total > 0 && table(caption, columns, consequences);
+async function change(wanted, done) {
+  const changed = await withConsent({ ...wanted, preview: await wanted.send('dry_run=true') });
+  return changed && { notice: withWarning(done, changed.result) };
 }
 
 /**
- * Plans a change, asks for consent if it destroys stored messages, and makes it.
- * @param {(query: string) => Promise<PolicyPlan>} send
- * @param {string} done What to say afterwards.
- * @returns {Promise<{notice: string}>}
+ * A button for a change that needs no form.
+ * @param {Parameters<typeof change>[0]} wanted
+ * @param {string} done
+ * @param {Record<string, unknown>} attributes
  */
-async function change(send, done) {
-  const plan = await send('?dry_run=true');
-  const isLoss = plan.consequences.some((own) => own.is_loss);
-  if (isLoss && !(await confirmed('Destroy stored messages?', 'Change', consequenceTable(plan)))) {
-    return { notice: 'Nothing was changed' };
+const changeButton = (wanted, done, attributes) => button(wanted.caption, async () => {
+  const changed = await change(wanted, done);
+  if (changed) {
+    tell(changed.notice);
+    moveOn();
   }
-  await send(`?accept_loss=${isLoss}`);
-  const warning = plan.consequences.find((own) => own.is_warning);
-  return { notice: warning ? `${done}, but ${warning.text}` : done };
-}
+}, attributes);
 
 /** @param {Queue} queue */
 export function overrideButton(queue) {
@@ -59,7 +55,11 @@ export function overrideButton(queue) {
     }
     const [[key, value]] = entries;
     const body = { value, duration_ms: ends };
-    return change((query) => put(`${pathOf(queue)}/${path`overrides/${key}`}${query}`, body), `Overrode ${key} of queue ${queue.name}`);
+    return change({
+      question: withNames`Override ${key} of the queue "${queue.name}"?`,
+      caption: 'Override',
+      send: (query) => put(`${pathOf(queue)}/${path`overrides/${key}`}?${query}`, body),
+    }, `Overrode ${key} of queue ${queue.name}`);
   });
 }
 
@@ -69,15 +69,11 @@ export function overrideButton(queue) {
  * @returns {Content}
  */
 export function overrideTable(queue, policies) {
-  const end = (/** @type {string} */ key) => button('End', async () => {
-    try {
-      const { notice } = await change((query) => remove(`${pathOf(queue)}/${path`overrides/${key}`}${query}`), `Ended the override of ${key}`);
-      tell(notice);
-      moveOn();
-    } catch (error) {
-      tell(error instanceof Error ? error.message : String(error), true);
-    }
-  }, { 'aria-label': `End the override of ${key}` });
+  const end = (/** @type {string} */ key) => changeButton({
+    question: withNames`End the override of ${key} of the queue "${queue.name}"?`,
+    caption: 'End',
+    send: (query) => remove(`${pathOf(queue)}/${path`overrides/${key}`}?${query}`),
+  }, `Ended the override of ${key}`, { 'aria-label': `End the override of ${key}` });
   /** @param {number | undefined} at */
   const ends = (at) => {
     if (at === undefined) {
@@ -107,9 +103,15 @@ export function argumentsButton(queue) {
       types.includes(queue.type) && hints.policy_keys.some((key) => `x-${key.name}` === name);
     return [['arguments', 'Arguments', { control: settingsEditor('Arguments', hints.queue_arguments, initial, isOffered) }]];
   };
-  return !queue.exclusive && editButton('Change arguments', read, fields, (body) =>
-    change((query) => put(`${pathOf(queue)}/arguments${query}`, body), `Changed the arguments of queue ${queue.name}`),
-  { caption: 'Change', shortTitle: 'Change arguments' });
+  return !queue.exclusive && queue.access.includes('configure') && editButton('Change arguments', read, fields, (body, stored) => change({
+    question: withNames`Change the arguments of the queue "${queue.name}"?`,
+    caption: 'Change',
+    async send(query) {
+      // The question may have been open for long.
+      requireUnchanged(stored, await read());
+      return put(`${pathOf(queue)}/arguments?${query}`, body);
+    },
+  }, `Changed the arguments of queue ${queue.name}`), { caption: 'Change', shortTitle: 'Change arguments' });
 }
 
 /**
@@ -134,6 +136,10 @@ export function earlierArguments([queue, why]) {
       number('Declarations', 'declarations'),
       { title: 'Last one', field: 'last_at_ms', show: (/** @type {number} */ at) => `${duration(Math.max(0, Date.now() - at))} ago` },
     ], clients),
-    element('div', { class: 'buttons' }, action('Stop accepting them', 'Stop accepting earlier arguments',
-      withNames`Refuse clients that declare the queue "${queue.name}" with its earlier arguments?`, () => remove(`${pathOf(queue)}/earlier-arguments`))));
+    queue.access.includes('configure') && element('div', { class: 'buttons' }, changeButton({
+      question: withNames`Refuse clients that declare the queue "${queue.name}" with its earlier arguments?`,
+      caption: 'Stop accepting them',
+      details: [],
+      send: (query) => remove(`${pathOf(queue)}/earlier-arguments?${query}`),
+    }, 'Stop accepting earlier arguments: done', { class: 'danger', 'aria-label': 'Stop accepting earlier arguments' })));
 }

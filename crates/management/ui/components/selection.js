@@ -2,7 +2,7 @@
 
 /** @import { BulkAction, Column, Named } from '../types.js' */
 import { element } from '../elements.js';
-import { visible, withNames } from '../figures.js';
+import { count, visible, withNames } from '../figures.js';
 import { moveOn, refused, tell } from '../parts.js';
 import { confirmed, openDialog } from './dialog.js';
 import { button, counted, note } from './layout.js';
@@ -14,16 +14,32 @@ const CONCURRENCY = 4;
 const describe = ({ name, vhost }) => `${visible(name) || '(default)'}${vhost === undefined ? '' : withNames` in ${vhost}`}`;
 
 /**
+ * Asks before an action, with the number of the messages that it would delete.
+ * @param {string} title
+ * @param {BulkAction} action
+ * @param {Named[]} rows
+ */
+async function ask(title, { caption, noun, warning, messagesOf }, rows) {
+  const numbers = messagesOf ? await Promise.all(rows.map(messagesOf)) : [];
+  const known = numbers.filter((number) => number !== undefined);
+  const total = messagesOf && element('p', {}, 'That is ', element('strong', {}, counted(known.reduce((sum, number) => sum + number, 0), 'message')), ' now',
+    known.length < rows.length ? `, and an unknown number in ${counted(rows.length - known.length, noun)}.` : '.');
+  const names = element('ul', { class: 'names', tabindex: 0 }, rows.map((row, index) =>
+    element('li', {}, describe(row), messagesOf && `: ${numbers[index] === undefined ? 'unknown' : count(numbers[index])}`)));
+  return confirmed(`${title}?`, caption, note(warning), total, names);
+}
+
+/**
  * Runs the action with one request per row, so that each failure has its own reason. Closing the dialog
  * stops it.
  * @param {BulkAction} action
  * @param {Named[]} rows
  * @returns {Promise<Named[]>} The rows for which it succeeded.
  */
-async function runBulk({ caption, noun, warning, run }, rows) {
+async function runBulk(action, rows) {
+  const { caption, noun, warning, run } = action;
   const title = `${caption} ${counted(rows.length, noun)}`;
-  const names = element('ul', { class: 'names', tabindex: 0 }, rows.map((row) => element('li', {}, describe(row))));
-  if (warning && !(await confirmed(`${title}?`, caption, note(warning), names))) {
+  if (warning && !(await ask(title, action, rows))) {
     return [];
   }
   const progress = element('progress', { max: rows.length, value: 0, 'aria-label': 'Progress' });
@@ -80,9 +96,13 @@ export function rowSelection(actions) {
   const node = element('div', { class: 'tools bulk', role: 'group', 'aria-label': 'Selected rows', hidden: true },
     summary,
     actions.map((action) => button(action.caption, async () => {
-      const done = await runBulk(action, [...selected].map((key) => JSON.parse(key)));
-      done.forEach((row) => selected.delete(keyOf(row)));
-      update();
+      // Counting takes a while, in which a second click must not start the action again.
+      if (node.ariaBusy !== 'true') {
+        node.ariaBusy = 'true';
+        const done = await runBulk(action, [...selected].map((key) => JSON.parse(key))).finally(() => node.removeAttribute('aria-busy'));
+        done.forEach((row) => selected.delete(keyOf(row)));
+        update();
+      }
     }, { class: action.warning && 'danger' })),
     button('Clear selection', clear));
 
@@ -120,7 +140,8 @@ export function rowSelection(actions) {
     title: element('input', { type: 'checkbox', 'aria-label': 'Select all rows of this page', onchange }),
     field: '',
     isCheckbox: true,
-    show: (_, row) => element('input', { type: 'checkbox', value: keyOf(row), 'aria-label': `Select ${describe(row)}`, onchange }),
+    show: (_, row) => actions.some(({ appliesTo }) => appliesTo?.(row) ?? true)
+      && element('input', { type: 'checkbox', value: keyOf(row), 'aria-label': `Select ${describe(row)}`, onchange }),
   });
   return { node, column, update, clear };
 }

@@ -2,11 +2,12 @@
 
 /** @import { Content, Field, ImportReport, Page, Table } from '../types.js' */
 import { Refusal, askForText, invalid, path } from '../api.js';
+import { consequenceTable, withConsent } from '../components/consent.js';
 import { differenceList } from '../components/differences.js';
 import { saveAs } from '../components/download.js';
-import { button, card, group, note, tiles } from '../components/layout.js';
+import { badge, button, card, group, note, tiles } from '../components/layout.js';
 import { element } from '../elements.js';
-import { bytes, count } from '../figures.js';
+import { bytes, count, withNames } from '../figures.js';
 import { bareForm, refused } from '../parts.js';
 import { table } from '../table.js';
 import { parseJson } from '../values.js';
@@ -88,14 +89,20 @@ export function definitionsPage() {
   const result = element('section', { class: 'stack', 'aria-live': 'polite' });
 
   /**
+   * @param {string} name
    * @param {string} scope
    * @param {string} text The text that was previewed, even if the file has changed since.
+   * @param {ImportReport} preview
    */
-  async function importText(scope, text) {
-    result.replaceChildren(note('Importing…'));
+  async function importText(name, scope, text, preview) {
+    const previewed = [...result.childNodes];
     try {
-      const report = parseJson(await askForText('POST', `definitions${scope}?report=true`, text));
-      result.replaceChildren(card('Import finished', element('div', { class: 'stack' }, reportOf(report, false))).node);
+      const imported = await withConsent({ question: withNames`Import ${name}?`, caption: 'Import', preview, send(query) {
+        result.replaceChildren(note('Importing…'));
+        return askForText('POST', `definitions${scope}?report=true&${query}`, text);
+      } });
+      result.replaceChildren(...(imported
+        ? [card('Import finished', element('div', { class: 'stack' }, reportOf(parseJson(imported.result), false))).node] : previewed));
     } catch (error) {
       result.replaceChildren(card('Import failed', refused(error), note('Changes that were made before the error remain.')).node);
     }
@@ -119,8 +126,8 @@ export function definitionsPage() {
       const next = plan.errors?.length
         ? element('p', { class: 'refusal' }, 'The broker would refuse this file. Correct the errors, and preview it again.')
         : element('div', { class: 'tools' },
-          button('Import', () => importText(scopePath(vhost), text), { class: 'primary' }), note('Nothing has been changed yet.'));
-      result.replaceChildren(card(`Preview of ${file.name}`, next, element('div', { class: 'stack' }, reportOf(plan, true))).node);
+          button('Import', () => importText(file.name, scopePath(vhost), text, plan), { class: 'primary' }), note('Nothing has been changed yet.'));
+      result.replaceChildren(card(`Preview of ${file.name}`, next, element('div', { class: 'stack' }, consequenceTable(plan), reportOf(plan, true))).node);
       return '';
     });
   importForm.addEventListener('change', () => result.replaceChildren());
@@ -129,9 +136,12 @@ export function definitionsPage() {
     title: 'Definitions',
     parts: [
       group('pair',
-        card('Export', note('Queues, exchanges, bindings and policies, without messages. An export of all virtual hosts includes the users’ password hashes.'),
+        card('Export', note('Queues, exchanges, bindings and policies, without messages.'),
+          element('p', {}, badge('secret', 'warning'), ' The file has the passwords of shovels and upstreams in clear text. ',
+            'An export of all virtual hosts also has the users’ password hashes.'),
           bareForm('Download', [scopeField()], download)),
-        card('Import', note('An import creates and updates objects, and deletes none. It also reads RabbitMQ’s exports.'), importForm)),
+        card('Import', note('An import creates and updates objects. It deletes none, but its policies can make queues drop messages, which the preview shows. ',
+          'It also reads RabbitMQ’s exports.'), importForm)),
       result,
     ],
   };

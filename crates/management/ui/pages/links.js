@@ -162,13 +162,13 @@ function federationLinks() {
 
 function upstreams() {
   /** @param {Parameter} upstream */
-  const buttons = ({ vhost, name }) => [
+  const buttons = ({ vhost, name, origin }) => (origin === 'file' ? [] : [
     editLinkButton(UPSTREAM, { vhost, name }),
     deletion(withNames`upstream ${name}`, () => `${UPSTREAMS}/${path`${vhost}/${name}`}`),
-  ];
+  ]);
   /** @type {Column<Parameter>[]} */
   const columns = [
-    { title: 'Name', field: 'name' },
+    { title: 'Name', field: 'name', show: (name, { origin }) => lines(visible(name), origin === 'file' && detail('from a file')) },
     { title: 'Virtual host', field: 'vhost' },
     { title: 'URI', field: 'value.uri', show: (uris) => lines(...[uris].flat().map(uriText)) },
     { title: 'Settings', field: 'value', show: (value) => lines(...Object.entries(value ?? {})
@@ -176,7 +176,7 @@ function upstreams() {
       .map(([key, setting]) => `${key}: ${JSON.stringify(setting)}`)) },
     ...actionColumn(buttons),
   ];
-  return live('Upstreams', () => get(UPSTREAMS).then(inChosenVhost), (/** @type {Parameter[]} */ rows) => table('Upstreams', columns, rows));
+  return live('Upstreams', () => get(`${UPSTREAMS}?file_links=true`).then(inChosenVhost), (/** @type {Parameter[]} */ rows) => table('Upstreams', columns, rows));
 }
 
 /** @returns {Page} */

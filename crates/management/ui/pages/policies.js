@@ -1,16 +1,16 @@
 // Policies and operator policies: their lists, and an editor with a preview of what would change.
 
-/** @import { Column, Consequence, Content, Field, Hint, Named, Page, Part, Policy, PolicyChange, PolicyPlan } from '../types.js' */
+/** @import { Column, Content, Field, Hint, Named, Page, Part, Policy, PolicyChange, PolicyPlan } from '../types.js' */
 import { get, path, post, put, remove } from '../api.js';
-import { confirmed } from '../components/dialog.js';
+import { consequenceTable, withConsent, withWarning } from '../components/consent.js';
 import { differenceList } from '../components/differences.js';
 import { requireNewName, requireUnchanged } from '../components/form-dialog.js';
 import { badge, button, card, counted, group, loaded, note, onDemand, sentence } from '../components/layout.js';
-import { consequenceTable } from '../components/queue-changes.js';
+import { policyFileState } from '../components/policy-files.js';
 import { readHints, settingsEditor } from '../components/settings-editor.js';
 import { element, link, show } from '../elements.js';
 import { count, visible, withNames } from '../figures.js';
-import { bareForm, facts, moveOn, tell } from '../parts.js';
+import { bareForm, facts, live, moveOn, tell } from '../parts.js';
 import { may } from '../session.js';
 import { list, number, table } from '../table.js';
 import { vhostField } from '../vhosts.js';
@@ -63,7 +63,7 @@ export function policiesPage() {
       mayEdit('policies') && addLink('Add a policy', 'new-policy'),
       mayEdit('operator-policies') && addLink('Add an operator policy', 'new-operator-policy'),
     ],
-    parts: [policyList('policies', 'Policies'), policyList('operator-policies', 'Operator policies')],
+    parts: [policyFileState(), policyList('policies', 'Policies'), policyList('operator-policies', 'Operator policies')],
   };
 }
 
@@ -71,7 +71,7 @@ export function policiesPage() {
  * @param {PolicyPlan} plan
  * @returns {Content[]}
  */
-function planReport(plan) {
+function changedObjects(plan) {
   /** @type {(title: string) => Column<PolicyChange>[]} */
   const columns = (title) => [
     { title, field: 'name' },
@@ -84,7 +84,6 @@ function planReport(plan) {
   const section = (caption, total, shown, rows) =>
     total > 0 && table(total > rows.length ? `${caption} (the first ${count(rows.length)} are listed)` : caption, shown, rows);
   return [
-    consequenceTable(plan),
     plan.queue_count + plan.exchange_count === 0 && element('p', {}, 'No queue or exchange would change.'),
     section(`${counted(plan.queue_count, 'queue')} would change`, plan.queue_count, columns('Queue'), plan.queues),
     section(`${counted(plan.exchange_count, 'exchange')} would change`, plan.exchange_count, columns('Exchange'), plan.exchanges),
@@ -142,15 +141,20 @@ function editor(kind, hints, initial, isNew) {
     await requireNoConflict();
     const plan = await post(`${own}/plan`, policy);
     if (edits === submittedAt) {
-      show(preview, planReport(plan));
+      show(preview, consequenceTable(plan), changedObjects(plan));
     }
-    const isLoss = plan.consequences.some((/** @type {Consequence} */ { is_loss: destroys }) => destroys);
-    if (pressed === 'Save' && (!isLoss || await confirmed('Destroy stored messages?', 'Save', consequenceTable(plan)))) {
-      // The question may have been open for long.
-      await requireNoConflict();
-      await put(own, policy);
-      const warning = plan.consequences.find((/** @type {Consequence} */ own) => own.is_warning);
-      tell(`${sentence(NOUNS[kind])} ${name} saved${warning ? `, but ${warning.text}` : ''}`);
+    const saved = pressed === 'Save' && await withConsent({
+      question: withNames`Save the ${NOUNS[kind]} "${name}"?`,
+      caption: 'Save',
+      preview: plan,
+      async send(query) {
+        // The question may have been open for long.
+        await requireNoConflict();
+        return put(`${own}?${query}`, policy);
+      },
+    });
+    if (saved) {
+      tell(withWarning(withNames`${sentence(NOUNS[kind])} ${name} saved`, plan));
       moveOn('#/policies');
     }
     return '';
@@ -184,10 +188,12 @@ function policyFiles() {
       : ['The setting ', element('code', {}, 'policies.path'), ' names the files.']));
 }
 
-/** @param {Policy} policy */
-const readOnly = (policy) => card('Defined in a policy file',
+/** @param {() => Promise<Policy>} current */
+const readOnly = (current) => card('Defined in a policy file',
   policyFiles(),
-  facts({ Pattern: policy.pattern, 'Applies to': policy['apply-to'], Priority: policy.priority, Additive: policy.additive, Definition: definitionList(policy.definition) }));
+  live('Policy', current, (/** @type {Policy} */ policy) => facts({
+    Pattern: policy.pattern, 'Applies to': policy['apply-to'], Priority: policy.priority, Additive: policy.additive, Definition: definitionList(policy.definition),
+  })));
 
 /**
  * @param {Kind} kind
@@ -200,8 +206,8 @@ export function policyPage(kind, vhost, name) {
   const what = withNames`${NOUNS[kind]} ${name}`;
   const deleteButton = button('Delete', async () => {
     const plan = await post(`${own}/plan?delete=true`);
-    if (await confirmed(withNames`Delete the ${NOUNS[kind]} "${name}"?`, 'Delete', ...planReport(plan))) {
-      await remove(own);
+    const question = withNames`Delete the ${NOUNS[kind]} "${name}"?`;
+    if (await withConsent({ question, caption: 'Delete', preview: plan, details: changedObjects(plan), send: (query) => remove(`${own}?${query}`) })) {
       tell(`Delete ${what}: done`);
       moveOn('#/policies');
     }
@@ -217,9 +223,9 @@ export function policyPage(kind, vhost, name) {
     title: name,
     trail: [link('Policies', 'policies'), vhost],
     actions: [deleteButton],
-    parts: [loaded(sentence(what), read, (policy) => {
+    parts: [loaded(sentence(what), read, (policy, current) => {
       deleteButton.hidden = policy.origin === 'file';
-      return [policy.origin === 'file' ? readOnly(policy) : editor(kind, hints ?? [], policy, false)];
+      return policy.origin === 'file' ? [readOnly(current), policyFileState()] : [editor(kind, hints ?? [], policy, false)];
     })],
   };
 }

@@ -1,8 +1,8 @@
 // The page of one queue, with a tab for each aspect.
 
-/** @import { AdditivePolicy, Column, Content, Page, Paged, Part, Queue, QueueWhy, Setting } from '../types.js' */
+/** @import { Access, AdditivePolicy, Column, Content, Page, Paged, Part, Queue, QueueWhy, Setting } from '../types.js' */
 import { get, path, remove } from '../api.js';
-import { bindForm, bindingsList } from '../bindings.js';
+import { bindForm, bindingsList, mayBindTo } from '../bindings.js';
 import { queueBadges } from '../components/badges.js';
 import { balanceTable } from '../components/balance.js';
 import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
@@ -18,10 +18,11 @@ import { element, link, show } from '../elements.js';
 import { bytes, count, duration, rate, time, withNames } from '../figures.js';
 import { getForm, publishForm } from '../messages.js';
 import { action, facts, live, state } from '../parts.js';
+import { accessReader } from '../permissions.js';
 import { may } from '../session.js';
 import { number, table } from '../table.js';
 import { deadLetterParts, deadLetterTarget } from './dead-letters.js';
-import { declareQueueButton, queuePath } from './queues.js';
+import { declareQueueButton, queuePath, readCount } from './queues.js';
 import { namedOffsets, streamBrowser, streamFigures } from './stream.js';
 
 /** @typedef {(queue: Queue, current: () => Promise<Queue>) => Part[]} Tab */
@@ -112,7 +113,7 @@ function overviewTab(queue, current) {
     live('Figures', current, knownFigures),
     ...(isStream(queue) ? [namedOffsets(queue)] : []),
     queueCharts(current),
-    ...(queue.groups ? [onDemand('Groups', () => get(`${queuePath(queue)}/groups`), groupTable)] : []),
+    ...(queue.groups && queue.access.includes('read') ? [onDemand('Groups', () => get(`${queuePath(queue)}/groups`), groupTable)] : []),
     live('Blocked publishers', current, blockedPublishers),
     live('Consumers', current, (/** @type {Queue} */ { consumer_details: consumers = [] }) =>
       table('Consumers', QUEUE_CONSUMER_COLUMNS, consumers)),
@@ -121,10 +122,18 @@ function overviewTab(queue, current) {
   ];
 }
 
+const unreadable = () => note('You need the read permission on this queue to see its messages.');
+
 /** @type {Tab} */
 function messagesTab(queue) {
+  // The form publishes through the default exchange.
+  const publish = loaded('Publish a message', accessReader({ vhost: queue.vhost, exchange: 'amq.default' }),
+    (access) => (access.includes('write') ? [publishForm(queue.vhost, '', queue.name)] : []));
+  if (!queue.access.includes('read')) {
+    return [unreadable(), publish];
+  }
   if (isStream(queue)) {
-    return [streamBrowser(queue), publishForm(queue.vhost, '', queue.name)];
+    return [streamBrowser(queue), publish];
   }
   const browser = messageBrowser(queue, [
     ['state', 'State', { choices: [['', 'any'], 'ready', 'unacked', 'delayed', 'dead-lettering'] }],
@@ -132,13 +141,13 @@ function messagesTab(queue) {
     ['message_id', 'Message ID', {}],
     ['skip', 'Skip', { type: 'number', min: 0, placeholder: '0' }],
   ], ['Move']);
-  return [browser, publishForm(queue.vhost, '', queue.name), getForm(queuePath(queue))];
+  return [browser, publish, getForm(queuePath(queue))];
 }
 
 /** @type {Tab} */
 const bindingsTab = (queue) => [
-  bindingsList('Bindings', `${queuePath(queue)}/bindings`),
-  bindForm('Add a binding to this queue', { vhost: queue.vhost, destination_type: 'queue', destination: queue.name }),
+  bindingsList('Bindings', `${queuePath(queue)}/bindings`, mayBindTo(queue.access)),
+  ...(mayBindTo(queue.access) ? [bindForm('Add a binding to this queue', { vhost: queue.vhost, destination_type: 'queue', destination: queue.name })] : []),
 ];
 
 /** @param {Queue} queue */
@@ -186,7 +195,7 @@ const storageTab = (queue) => [...(queue.type === 'classic' ? [] : [replicas(que
 const TABS = new Map([
   ['overview', ['Overview', overviewTab]],
   ['messages', ['Messages', messagesTab]],
-  ['dead-letters', ['Dead letters', deadLetterParts]],
+  ['dead-letters', ['Dead letters', (queue) => (queue.access.includes('read') ? deadLetterParts(queue) : [unreadable()])]],
   ['bindings', ['Bindings', bindingsTab]],
   ['settings', ['Settings', settingsTab]],
   ['storage', ['Storage', storageTab]],
@@ -197,12 +206,13 @@ const TABS = new Map([
  * @returns {Content[]}
  */
 function actionsOf(queue) {
-  const { vhost, name, policy } = queue;
+  const { vhost, name, policy, access } = queue;
+  const [mayConfigure, mayRead] = [access.includes('configure'), access.includes('read')];
   const own = queuePath(queue);
   const where = withNames`the queue "${name}" in "${vhost}"`;
-  /** @type {(question: string, field: string, noun: string) => () => Promise<string>} */
+  /** @type {(question: string, field: 'messages' | 'messages_ready', noun: string) => () => Promise<string>} */
   const withCount = (question, field, noun) => async () => {
-    const { [field]: present } = await get(`${own}?columns=${field}`);
+    const present = await readCount(queue, field);
     return `${question} ${present === undefined ? 'Their number is unknown.' : `It has ${counted(present, noun)} now.`}`;
   };
   const edit = policy ? link('Edit policy', 'policies', vhost, policy) : link('Add a policy', 'new-policy', vhost, name);
@@ -210,13 +220,13 @@ function actionsOf(queue) {
   const find = link('Find a message', 'search', vhost, name);
   find.className = 'button';
   return [
-    find,
+    mayRead && find,
     overrideButton(queue),
     may('policymaker') && edit,
-    ...(isStream(queue) ? [] : deliveryButtons(queue)),
-    !isStream(queue) && action('Purge', `Purge queue ${name}`,
+    ...(isStream(queue) || !mayConfigure ? [] : deliveryButtons(queue)),
+    !isStream(queue) && mayRead && action('Purge', `Purge queue ${name}`,
       withCount(`Delete all ready messages from ${where}?`, 'messages_ready', 'ready message'), () => remove(`${own}/contents`)),
-    action('Delete', `Delete queue ${name}`, withCount(`Delete ${where} with all its messages?`, 'messages', 'message'), () => remove(own), '#/queues'),
+    mayConfigure && action('Delete', `Delete queue ${name}`, withCount(`Delete ${where} with all its messages?`, 'messages', 'message'), () => remove(own), '#/queues'),
   ];
 }
 
@@ -233,9 +243,13 @@ export function queuePage(vhost, name, tab = 'overview') {
   }
   const own = queuePath({ vhost, name });
   const actions = element('div', { class: 'buttons' });
+  const readAccess = accessReader({ vhost, queue: name });
+  /** @type {Access[]} */
+  let access = [];
   const read = async () => {
     try {
-      const queue = await get(tab === 'overview' ? `${own}?${historyQuery('lengths', 'msg_rates')}` : own);
+      access = await readAccess();
+      const queue = { ...await get(tab === 'overview' ? `${own}?${historyQuery('lengths', 'msg_rates')}` : own), access };
       show(actions, actionsOf(queue));
       return queue;
     } catch (error) {
@@ -250,7 +264,7 @@ export function queuePage(vhost, name, tab = 'overview') {
     // These users see the problems of all virtual hosts, but the broker hides the queues themselves.
     may('monitoring') && !may('administrator')
       && note(`It does not exist, or you have no permissions in the virtual host "${vhost}".`),
-    declareQueueButton('Declare this queue', { vhost, name }),
+    access.includes('configure') && declareQueueButton('Declare this queue', { vhost, name }),
   ];
   // A stream's dead letters cannot be grouped or moved. They are among its messages.
   const hasTab = (/** @type {Queue} */ queue, /** @type {string} */ address) => !isStream(queue) || address !== 'dead-letters';

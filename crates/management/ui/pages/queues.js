@@ -1,7 +1,7 @@
 // The list of queues, and the form that declares one.
 
-/** @import { BulkAction, Column, Content, Field, Named, Page, Queue } from '../types.js' */
-import { invalid, path, put, remove } from '../api.js';
+/** @import { Access, BulkAction, Column, Content, Field, Named, Page, Queue } from '../types.js' */
+import { Refusal, get, invalid, path, put, remove } from '../api.js';
 import { QUEUE_FEATURE_FIELDS, queueBadges } from '../components/badges.js';
 import { formButton, requireNewName } from '../components/form-dialog.js';
 import { badge } from '../components/layout.js';
@@ -9,6 +9,7 @@ import { readHints, settingsEditor } from '../components/settings-editor.js';
 import { element, link } from '../elements.js';
 import { bytes, duration } from '../figures.js';
 import { state } from '../parts.js';
+import { mayAnywhere } from '../permissions.js';
 import { list, number, traffic } from '../table.js';
 import { vhostField } from '../vhosts.js';
 
@@ -66,12 +67,23 @@ const FILTERS = [
   ['type=stream', 'Streams'],
 ];
 
-/** @type {BulkAction[]} */
+/**
+ * Reads one of a queue's counts anew. It is `undefined` while it is unknown, and 0 if the queue is gone.
+ * @param {Named} queue
+ * @param {'messages' | 'messages_ready'} field
+ * @returns {Promise<number | undefined>}
+ */
+export const readCount = (queue, field) => get(`${queuePath(queue)}?columns=${field}`).then((found) => found[field],
+  (error) => (error instanceof Refusal && error.status === 404 ? 0 : Promise.reject(error)));
+
+/** @type {(BulkAction & {needs: Access})[]} */
 const BULK = [
-  { caption: 'Pause', noun: 'queue', run: (queue) => put(`${queuePath(queue)}/pause`) },
-  { caption: 'Resume', noun: 'queue', run: (queue) => put(`${queuePath(queue)}/resume`) },
-  { caption: 'Purge', noun: 'queue', warning: 'All their ready messages are deleted.', run: (queue) => remove(`${queuePath(queue)}/contents`) },
-  { caption: 'Delete', noun: 'queue', warning: 'All their messages are deleted too.', run: (queue) => remove(queuePath(queue)) },
+  { caption: 'Pause', noun: 'queue', needs: 'configure', run: (queue) => put(`${queuePath(queue)}/pause`) },
+  { caption: 'Resume', noun: 'queue', needs: 'configure', run: (queue) => put(`${queuePath(queue)}/resume`) },
+  { caption: 'Purge', noun: 'queue', needs: 'read', warning: 'All their ready messages are deleted.',
+    messagesOf: (queue) => readCount(queue, 'messages_ready'), run: (queue) => remove(`${queuePath(queue)}/contents`) },
+  { caption: 'Delete', noun: 'queue', needs: 'configure', warning: 'All their messages are deleted too.',
+    messagesOf: (queue) => readCount(queue, 'messages'), run: (queue) => remove(queuePath(queue)) },
 ];
 
 /**
@@ -111,6 +123,6 @@ export function declareQueueButton(title, queue) {
 /** @returns {Page} */
 export function queuesPage() {
   const queues = list('Queues', 'queues', COLUMNS, (/** @type {string} */ vhost) => path`queues/${vhost}`,
-    { filters: FILTERS, bulk: BULK });
-  return { title: 'Queues', actions: [declareQueueButton('Declare a queue')], parts: [queues] };
+    { filters: FILTERS, bulk: BULK.filter(({ needs }) => mayAnywhere(needs)) });
+  return { title: 'Queues', actions: [mayAnywhere('configure') && declareQueueButton('Declare a queue')], parts: [queues] };
 }

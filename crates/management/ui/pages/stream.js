@@ -40,7 +40,7 @@ export function namedOffsets(stream) {
     { title: 'Name', field: 'name' },
     number('Next offset', 'next_offset'),
     number('Lag', 'lag'),
-    { title: 'Actions', field: 'name', show: (name) => action('Delete', `Delete offset ${name}`,
+    { title: 'Actions', field: 'name', show: (name) => stream.access.includes('read') && action('Delete', `Delete offset ${name}`,
       withNames`Delete the offset "${name}"? The next consumer with this name starts where its x-stream-offset says.`,
       () => remove(`${own}${path`/${name}`}`)) },
   ];
