@@ -159,7 +159,7 @@ export async function listsHavePagesColumnsAndBulkActions({ ui, broker, scene, r
   await ui.sees('5 selected');
   // One of the selected queues is gone, so that its request fails.
   await broker.api('DELETE', 'queues/%2F/batch-34');
-  ui.expectedRefusals.add(/batch-34$|queues\?page=2/);
+  ui.expectedRefusals.add(/batch-34($|\?)|queues\?page=2/);
   await ui.press('Delete');
   await review('queues-bulk-delete');
   await ui.press('Delete', ui.dialog);
@@ -302,7 +302,7 @@ export async function messagesAreMovedAndAPolicyIsDeleted({ ui, broker, review }
   await ui.follow('orders', 'orders');
   await ui.openTab('Messages');
   await ui.press('Move…');
-  await ui.fill({ Destination: 'archive', 'Maximum number of messages': 3 }, ui.dialog);
+  await ui.submit('Dry run', { Destination: 'archive', 'Maximum number of messages': 3 });
   await ui.press('Move', ui.dialog);
   await ui.sees('3 messages moved', ui.dialog);
   await ui.press('Close dialog', ui.dialog);
@@ -368,8 +368,7 @@ export async function aUserWithFewRightsSeesReasonsAndNoAdministration({ ui }) {
 
   await ui.goTo('Queues');
   await ui.follow('orders', 'orders');
-  ui.expectedRefusals.add(/orders\/contents$/);
-  await ui.press('Purge queue orders');
-  await ui.press('Purge', ui.dialog);
-  await ui.isTold('Access refused. Your permissions');
+  await ui.openTab('Messages');
+  await ui.sees('You need the read permission');
+  assert.equal(await ui.main.getByRole('button').count(), 0);
 }

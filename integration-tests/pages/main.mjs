@@ -7,7 +7,10 @@
 //   SLUICEMQ_TEST_CHROMIUM      the browser, if it is not on the PATH
 
 import { startBroker } from './broker.mjs';
+import * as buttons from './buttons.mjs';
+import * as consent from './consent.mjs';
 import * as features from './features.mjs';
+import * as files from './files.mjs';
 import * as forms from './forms.mjs';
 import * as incidents from './incidents.mjs';
 import * as links from './links.mjs';
@@ -48,6 +51,16 @@ const RULES = [
   selections.aDiscardAndAMoveTakeTheListedMessages,
   selections.aGroupOfDeadLettersIsRedrivenAlone,
   selections.aHeaderSelectsTheSameMessagesAndTheListFollowsAPurge,
+  consent.aPolicyAsksAgainAfterItsLossHasGrown,
+  consent.anImportNamesItsLossAndAnExportItsPasswords,
+  consent.anOverrideAnnouncesDeadLettersAndArgumentsTheirLoss,
+  consent.aMoveAsksOnceForAllItsBatches,
+  consent.aRedriveAsksAgainAfterItsTargetHasFilled,
+  consent.forgettingANodeListsItsClassicQueues,
+  files.aBrokenSetIsShownAndAWaitingOneGetsConsent,
+  files.anUpstreamFromAFileIsListedWithoutButtons,
+  buttons.bulkActionsCountMessagesAndSpareBuiltInExchanges,
+  buttons.permissionsDecideTheButtons,
   forms.unitsAndLargeIntegersReachTheBroker,
   forms.aPublishedMessageIsWhatWasTyped,
   forms.addingNeverOverwrites,

@@ -1,8 +1,9 @@
 // Chromium, and what an operator does in it. It records everything that must never happen on any page.
 
+import assert from 'node:assert/strict';
 import { accessSync, constants } from 'node:fs';
 import { delimiter, join } from 'node:path';
-import { TIMEOUT_MS } from './broker.mjs';
+import { TIMEOUT_MS, startBroker } from './broker.mjs';
 import { playwright } from './packages.mjs';
 
 /** @typedef {import('playwright-core').Locator} Locator */
@@ -208,4 +209,29 @@ export async function openBrowser(executablePath, ...origins) {
       await isOn('Overview');
     },
   };
+}
+
+/**
+ * Runs a test that needs a broker of its own, in a browser that has logged in to it.
+ * @param {string} binaries
+ * @param {number} nodeCount
+ * @param {string[]} settings
+ * @param {(context: {ui: Operator, broker: import('./broker.mjs').Broker}) => Promise<void>} test
+ */
+export async function onSeparateBroker(binaries, nodeCount, settings, test) {
+  const broker = await startBroker(binaries, nodeCount, settings);
+  const ui = await openBrowser(findChromium(), broker.nodes[0].http);
+  try {
+    await ui.page.goto(broker.nodes[0].http);
+    await ui.logIn('guest', 'guest');
+    await ui.isOn('Overview');
+    await test({ ui, broker });
+    assert.deepEqual(ui.faults, []);
+  } catch (error) {
+    console.log(`The page of the separate broker:\n${await ui.page.locator('body').innerText()}`);
+    throw error;
+  } finally {
+    await ui.close();
+    await broker.stop();
+  }
 }

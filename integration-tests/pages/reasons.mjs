@@ -9,10 +9,10 @@ import { removeAll } from './scene.mjs';
 export async function reasonsNameTheFieldOrTheObject({ ui, broker }) {
   await broker.api('PUT', 'queues/%2F/source', { durable: true });
   const before = await broker.api('GET', 'definitions');
-  ui.expectedRefusals.add(/source\/move$|nobody|shovel\/%2F\/odd$/);
+  ui.expectedRefusals.add(/source\/move\?|nobody|shovel\/%2F\/odd$/);
   for (const [address, title, button, caption, values, reason] of [
-    ['queues/%2F/source/messages', 'source', 'Move…', 'Move', { Destination: 'nowhere' }, 'The queue "nowhere" does not exist.'],
-    ['queues/%2F/source/messages', 'source', 'Move…', 'Move', { Destination: 'x', 'Maximum number of messages': '5k' }, /^Maximum number of messages: expected a whole number/],
+    ['queues/%2F/source/messages', 'source', 'Move…', 'Dry run', { Destination: 'nowhere' }, 'The queue "nowhere" does not exist.'],
+    ['queues/%2F/source/messages', 'source', 'Move…', 'Dry run', { Destination: 'x', 'Maximum number of messages': '5k' }, /^Maximum number of messages: expected a whole number/],
     ['limits', 'Limits', 'Limit a user', 'Add', { User: 'nobody', Value: 1 }, 'The user "nobody" does not exist.'],
     ['permissions', 'Permissions', 'Add permissions', 'Add', { User: 'nobody' }, 'The user "nobody" or the virtual host "/" does not exist.'],
     ['shovels', 'Shovels', 'Add a shovel', 'Add', { Name: 'odd', 'Source queue': 'a', 'Destination queue': 'b', 'Other keys (JSON)': '{"speed": 1}' },

@@ -123,3 +123,23 @@ export async function removeAll({ ui, broker }, ...paths) {
     await broker.api('DELETE', path);
   }
 }
+
+/**
+ * Publishes messages, and waits until the queue has them.
+ * @param {import('amqplib').ConfirmChannel} channel
+ * @param {string} queue
+ * @param {number} count
+ */
+export function fillQueue(channel, queue, count) {
+  publish(channel, queue, count);
+  return channel.waitForConfirms();
+}
+
+/**
+ * Waits until a queue has this many ready messages.
+ * @param {import('./broker.mjs').Broker} broker
+ * @param {string} queue
+ * @param {number} count
+ */
+export const holdsCount = (broker, queue, count) =>
+  eventually(async () => assert.equal((await broker.api('GET', `queues/%2F/${queue}`)).messages_ready, count));

@@ -50,8 +50,9 @@ export async function aDiscardAndAMoveTakeTheListedMessages({ ui, broker, scene:
 
   await filter(ui, { State: 'ready', Skip: 2 }, 1);
   await ui.press('Move…');
-  await ui.sees('1 waiting message', ui.dialog);
-  await ui.submit('Move', { Destination: 'aside' });
+  await ui.submit('Dry run', { Destination: 'aside' });
+  await ui.sees('1 message would be moved', ui.dialog);
+  await ui.press('Move', ui.dialog);
   await ui.sees('1 message moved', ui.dialog);
   await holds(broker, 'aside', ['c']);
   await holds(broker, 'mixed', ['a', 'b', 'later 3']);
@@ -78,9 +79,9 @@ export async function aGroupOfDeadLettersIsRedrivenAlone({ ui, broker, scene: { 
     await ui.press(group);
     await listed(ui, 1);
     await ui.press('Redrive…');
-    await ui.sees('1 waiting message', ui.dialog);
+    await ui.sees('1 message would be moved', ui.dialog);
     await ui.press('Redrive', ui.dialog);
-    await ui.sees('Finished.', ui.dialog);
+    await ui.sees('1 message moved', ui.dialog);
     await ui.press('Close dialog', ui.dialog);
   }
   await holds(broker, 'bills', ['none', 'late']);

@@ -132,7 +132,6 @@ export async function heldDeadLettersAreReleasedExaminedAndRedriven({ ui, broker
   await ui.press(`Show rejected from payments: ${HOSTILE_REASON}`);
   await listed(REJECTED);
   await ui.press('Redrive…');
-  await ui.press('Dry run', ui.dialog);
   await ui.sees('Finished.', ui.dialog);
   await ui.sees(`${REJECTED} messages would be moved`, ui.dialog);
   await ui.sees('queue payments', ui.dialog);
