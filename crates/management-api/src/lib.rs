@@ -101,7 +101,7 @@ pub use problems::{Problem, ProblemObject, Problems};
 pub use queue_activity::{QueuePublisher, WaitBucket, WaitTimes};
 pub use queue_changes::{AdditivePolicy, EarlierDeclarations, RetryResult};
 pub use rate::{MessageStats, Rate, Sample};
-pub use reload::{FilesStatus, ReloadStatus};
+pub use reload::{AwaitedConsent, FilesStatus, ReloadStatus};
 pub use replica_group::{GroupMember, ReplicaGroup};
 pub use risk::{Diagnosis, Risk};
 pub use search::{FoundMessage, FoundRemoval, SearchGap, SearchReport};

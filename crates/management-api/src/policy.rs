@@ -45,6 +45,9 @@ pub struct Parameter {
     pub component: String,
     /// Its name.
     pub name: String,
+    /// `file` for a shovel or an upstream that a file defines. Only `file_links=true` lists those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
 }
 
 /// A global runtime parameter.

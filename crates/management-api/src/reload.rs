@@ -14,6 +14,20 @@ pub struct ReloadStatus {
     pub certificate_faults: Vec<String>,
     /// Changed keys that take effect only after a restart.
     pub restart_needed: Vec<String>,
+    /// The sets of policy files that wait for consent. Each also has a fault in `policies`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaiting_consent: Vec<AwaitedConsent>,
+}
+
+/// A change of one set of policy files that is not applied, because it would destroy messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedConsent {
+    /// The id for `PUT /policy-files/consent/{id}`. That of a named set starts with the name and a dot.
+    pub id: String,
+    /// A sentence for each of the first 100 losses.
+    pub losses: Vec<String>,
+    /// The number of all losses.
+    pub loss_count: usize,
 }
 
 /// The result of loading one kind of file.

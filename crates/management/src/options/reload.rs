@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use management_api::ReloadStatus;
+use management_api::{AwaitedConsent, ReloadStatus};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -14,6 +14,8 @@ use tokio::sync::{mpsc, oneshot};
 const REQUESTS_MAX: usize = 16;
 /// The number of losses or differences that a fault or a problem lists.
 const LISTED_MAX: usize = 3;
+/// The number of losses that the status lists for each set that waits.
+const AWAITED_LOSSES_MAX: usize = 100;
 
 /// How a node's files relate to those that are in effect in its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -127,6 +129,11 @@ impl ReloadHandle {
                     "the policy files wait for consent, because {}; correct them, or run `sluicectl policy accept {id}`",
                     first_of(&losses)
                 ));
+                status.awaiting_consent.push(AwaitedConsent {
+                    id,
+                    loss_count: losses.len(),
+                    losses: losses.into_iter().take(AWAITED_LOSSES_MAX).collect(),
+                });
             }
         }
         if superseded.links == FileAgreement::Superseded {

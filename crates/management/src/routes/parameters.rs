@@ -10,8 +10,9 @@ use broker_core::VhostName;
 use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
+use broker_core::secrets;
 use management_api::{GlobalParameter, Parameter};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
 use crate::access::Caller;
@@ -20,6 +21,7 @@ use crate::error::{ApiError, Result};
 use crate::http::json_body::LargeBody;
 use crate::http::list::ListQuery;
 use crate::http::methods::get;
+use crate::http::operation_spec::QueryParameter;
 use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
@@ -29,10 +31,25 @@ const VHOST_LIMITS_NAME: &str = "limits";
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 const POLICY: &str = "policy";
 
+const LIST_QUERY: &[QueryParameter] = &[QueryParameter {
+    name: "file_links",
+    json_type: "boolean",
+    description: "Also list the shovels and upstreams that files define. Only an administrator gets their \
+                  values, and without credentials.",
+}];
+
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
-        .route("/parameters", get(list).returns_pages::<Parameter>())
-        .route("/parameters/{component}", get(list_of_component))
+        .route(
+            "/parameters",
+            get(list)
+                .with_query(LIST_QUERY)
+                .returns_pages::<Parameter>(),
+        )
+        .route(
+            "/parameters/{component}",
+            get(list_of_component).with_query(LIST_QUERY),
+        )
         .route("/parameters/{component}/{vhost}", get(list_of_vhost))
         .route(
             "/parameters/{component}/{vhost}/{name}",
@@ -56,6 +73,7 @@ fn of_vhost(api: &Api, caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
         vhost: vhost.name().to_string(),
         component: component.to_owned(),
         name: name.to_owned(),
+        origin: None,
     };
     let limits = (!vhost.limits().is_empty()).then(|| {
         parameter(
@@ -88,6 +106,23 @@ fn of_vhost(api: &Api, caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
     .collect()
 }
 
+/// Returns the shovels and upstreams that files define in a vhost.
+fn file_links(caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
+    let links = vhost.parameters().filter(|link| link.author.is_file());
+    let listed = links.map(|link| Parameter {
+        value: if caller.is_administrator() {
+            render::policy_value(&secrets::link_value(&link.value))
+        } else {
+            Value::Null
+        },
+        vhost: vhost.name().to_string(),
+        component: link.component.to_string(),
+        name: link.name.to_string(),
+        origin: Some("file".to_owned()),
+    });
+    listed.collect()
+}
+
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Response {
     list_visible(&api, &caller, &query, |_| true)
 }
@@ -113,12 +148,15 @@ fn list_visible(
     let seen = metadata
         .vhosts()
         .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
-    query.respond_unpaged(
-        seen.flat_map(|vhost| of_vhost(api, caller, vhost))
-            .filter(is_wanted)
-            .collect(),
-        render::json,
-    )
+    let has_file_links = query.is_on("file_links");
+    let all = seen.flat_map(|vhost| {
+        let mut found = of_vhost(api, caller, vhost);
+        if has_file_links {
+            found.extend(file_links(caller, vhost));
+        }
+        found
+    });
+    query.respond_unpaged(all.filter(is_wanted).collect(), render::json)
 }
 
 async fn list_of_vhost(

@@ -125,6 +125,7 @@ async fn one(
         vhost,
         component: SHOVEL_COMPONENT.to_owned(),
         name,
+        origin: None,
     })))
 }
 
