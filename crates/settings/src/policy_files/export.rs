@@ -146,13 +146,10 @@ pub fn export_policy_file(
     let text = serde_yaml::to_string(&PolicyValue::from(file))
         .expect("maps with string keys can be written");
 
-    let mut reader = Reader::new(&|_, _| Vec::new());
-    reader.file(Path::new("the export"), text.clone());
-    let errors = reader
-        .finish(None)
-        .err()
-        .into_iter()
-        .flat_map(|error| error.errors);
+    let mut reader = Reader::new(&|_, _| Vec::new(), None);
+    reader.file(Path::new("the export"), text.clone(), crate::yaml::read(&text));
+    reader.check(None);
+    let errors = reader.errors.into_iter();
     exporter
         .warnings
         .extend(errors.map(|error| error.to_string()));
