@@ -4,8 +4,8 @@ use integration_tests::{BrokerProcess, ConsumerSpec, QueueSpec, expect_soon, own
 use serde_json::json;
 
 use crate::link_waits::{
-    declare_full_queue, define_shovel_with_timeout, expect_arrival, refused_publishes,
-    restart_shovel, shovel_events, texts, uri,
+    counting_like_rabbitmq, declare_full_queue, define_shovel_with_timeout, expect_arrival,
+    refused_publishes, restart_shovel, shovel_events, texts, uri,
 };
 
 const STOPPED: &str = "delivery limit of the source";
@@ -66,7 +66,7 @@ fn a_node_that_crashes_soon_after_each_start_does_not_use_up_the_limit() {
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
         let source = far.channel();
-        source.declare(&QueueSpec::quorum("in").argument("x-delivery-limit", 4));
+        source.declare(&counting_like_rabbitmq("in").argument("x-delivery-limit", 4));
         source.put_all("in", texts(5, 0));
         declare_full_queue(&near);
         near.http()

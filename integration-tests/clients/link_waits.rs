@@ -82,6 +82,11 @@ pub(crate) fn expect_arrival(broker: &BrokerProcess, wanted: &[String]) {
     assert!(moved == wanted, "{numbers:?}");
 }
 
+/// Returns a quorum queue in which a lost connection counts against every delivery.
+pub(crate) fn counting_like_rabbitmq(name: &str) -> QueueSpec {
+    QueueSpec::quorum(name).argument("x-isolate-poison-messages", false)
+}
+
 #[test]
 fn restarts_of_a_waiting_shovel_do_not_count_at_a_local_source() {
     own_broker(|| {
@@ -124,7 +129,7 @@ fn a_waiting_shovel_pauses_itself_before_restarts_of_its_node_use_up_the_limit()
     own_broker(|| {
         let (far, mut near) = (BrokerProcess::start(), BrokerProcess::start());
         let source = far.channel();
-        source.declare(&QueueSpec::quorum("in"));
+        source.declare(&counting_like_rabbitmq("in"));
         source.put_all("in", texts(1, 0));
         for _ in 0..15 {
             source.requeue(&source.get_soon("in"));

@@ -125,7 +125,7 @@ fn a_retry_delay_survives_a_crash() {
         fixture.fill("q", &["mark"]).await?;
         fixture.crash().await?;
         let delivery = fixture.get_delayed("q", due_ms).await?;
-        assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("1"));
+        assert_eq!(header(&delivery, "x-acquired-count").as_deref(), Some("1"));
         Ok(())
     });
 }
@@ -151,7 +151,7 @@ fn a_poison_loop_is_reported_with_queue_and_consumer() {
         assert_eq!(shown.count(), 1, "{log}");
         fixture.crash().await?;
         let delivery = fixture.get_soon("q").await?;
-        assert_eq!(header(&delivery, "x-delivery-count").as_deref(), Some("15"));
+        assert_eq!(header(&delivery, "x-acquired-count").as_deref(), Some("15"));
         Ok(())
     });
 }

@@ -12,9 +12,11 @@ pub(crate) fn count(delivery: &Delivery) -> i64 {
     header.and_then(Value::as_integer).unwrap_or(0)
 }
 
-/// Returns a queue that logs no deliveries, so that only requeues count.
+/// Returns a queue that logs no deliveries, so that only requeues count, and all of them.
 fn without_limit() -> QueueSpec {
-    QueueSpec::quorum("q").argument("x-delivery-limit", -1)
+    QueueSpec::quorum("q")
+        .argument("x-delivery-limit", -1)
+        .argument("x-isolate-poison-messages", false)
 }
 
 #[test]

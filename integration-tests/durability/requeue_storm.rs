@@ -58,7 +58,8 @@ fn constant_requeuing_uses_bounded_disk_and_loses_nothing() {
     let mut broker = BrokerProcess::start();
     let channel = broker.channel();
     let unlimited = QueueSpec::durable("storm").argument("x-queue-type", "quorum");
-    channel.declare(&unlimited.argument("x-delivery-limit", -1));
+    let unslowed = unlimited.argument("x-isolate-poison-messages", false);
+    channel.declare(&unslowed.argument("x-delivery-limit", -1));
     publish(broker.address(), "storm", MESSAGES);
     let started = Instant::now();
     let peak_bytes = requeue_deliveries(&broker, "storm", requeues);

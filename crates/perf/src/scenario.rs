@@ -192,7 +192,8 @@ pub(crate) const BUILT_IN: &[BuiltIn] = &[
     built_in(
         "disk-returns",
         "4,000 messages of 100 B are requeued repeatedly for a minute, quorum queue",
-        "--queue-type quorum --queue-args {\"x-delivery-limit\":-1} --size 100 --persistent \
+        "--queue-type quorum --queue-args {\"x-delivery-limit\":-1,\"x-isolate-poison-messages\":false} \
+         --size 100 --persistent \
          --confirm-window 1000 --requeue-every 1 --requeue-again --prefetch 1000 \
          --messages 4000 --drain 60",
     ),

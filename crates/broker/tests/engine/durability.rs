@@ -323,7 +323,10 @@ async fn two_hundred_thousand_requeues_do_not_grow_the_disk() {
     let mut client = Client::connect(&broker);
     let unlimited = ("x-delivery-limit", amqp::Value::I32(-1));
     let [kind] = quorum();
-    client.declare("q", true, &[kind, unlimited]).await;
+    let unslowed = ("x-isolate-poison-messages", false.into());
+    client
+        .declare("q", true, &[kind, unlimited, unslowed])
+        .await;
     for n in 0..MESSAGES {
         client.publish("", "q", &n.to_string());
     }

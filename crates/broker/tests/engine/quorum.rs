@@ -125,7 +125,7 @@ async fn a_delay_that_ends_after_a_restart_gives_the_message_back_with_its_count
     client.declare("q", true, &arguments).await;
     client.publish("", "q", "a");
     let tag = take_soon(&mut client, "q").await;
-    client.channel.nack(tag, false, true).unwrap();
+    client.channel.reject(tag, true).unwrap();
     client.channel.end_turn();
     let (_broker, mut client) = restart(broker, client, dir.path()).await;
     let (body, headers) = look(&mut client, "q").await;
