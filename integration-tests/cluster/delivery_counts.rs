@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use integration_tests::methods::basic_reject;
 use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon};
 
 use crate::local_cluster::{TestCluster, others};
@@ -61,8 +62,8 @@ fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_mo
     cluster.move_leader("q", next, one);
     let behind = survivor.get_soon("q");
     assert_eq!((behind.text(), count(&behind)), ("behind".into(), 0));
-    survivor.requeue(&held);
-    // The requeue counts, and the move has added nothing.
+    survivor.send(&basic_reject(held.tag, true));
+    // The reject counts, and the move has added nothing.
     assert_eq!(count(&survivor.get_soon("q")), 2);
 }
 

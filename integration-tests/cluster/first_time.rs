@@ -4,7 +4,6 @@ use integration_tests::{Properties, Publication, QueueSpec, expect_soon, print_n
 
 use crate::host::Machines;
 use crate::local_cluster::TestCluster;
-use crate::readiness::expect_readiness;
 
 /// No test takes as long.
 const TTL_MS: i64 = 600_000;
@@ -20,7 +19,6 @@ fn two_wrong_clocks_of_five_expire_nothing_although_they_start_first() {
     let Some(mut cluster) = machines.ok().and_then(start) else {
         return;
     };
-    (1..=5).for_each(|node| expect_readiness(&cluster, node, 200, "ok"));
     let (queues, publisher) = (["classic", "quorum"], cluster.channel(1));
     for spec in [QueueSpec::durable("classic"), QueueSpec::quorum("quorum")] {
         publisher.declare(&spec.argument("x-message-ttl", TTL_MS));

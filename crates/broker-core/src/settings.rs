@@ -323,6 +323,9 @@ impl LeaderLocator {
     }
 }
 
+/// The greatest initial offset of a stream. Offsets have 48 bits, so half of them remain for the messages.
+pub const INITIAL_OFFSET_MAX: i64 = (1 << 47) - 1;
+
 /// The effective settings of a queue. Unless a field says otherwise, `None` means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

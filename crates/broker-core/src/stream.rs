@@ -29,6 +29,3 @@ pub use start::{Seek, StreamStart};
 /// The header that carries the offset in every delivery, as a signed 64-bit integer. It replaces a
 /// header of that name from the publisher.
 pub const OFFSET_HEADER: &str = "x-stream-offset";
-
-/// The greatest initial offset. Offsets have 48 bits, so this leaves half of them for the messages.
-pub const INITIAL_OFFSET_MAX: i64 = (1 << 47) - 1;

@@ -127,7 +127,13 @@ fn commands_in_source(path: &Path) -> Vec<String> {
 
 /// Returns what no advice may change.
 fn state(server: &TestServer) -> Vec<Value> {
-    let mut state = vec![server.get("/api/definitions")];
+    let mut definitions = server.get("/api/definitions");
+    // The advice for a paused queue is to resume it.
+    for queue in definitions["queues"].as_array_mut().expect("a list") {
+        let fields = queue.as_object_mut().expect("an object");
+        fields.remove("sluicemq_paused");
+    }
+    let mut state = vec![definitions];
     for queue in server.get("/api/queues").as_array().expect("a list") {
         let text = |key: &str| queue[key].as_str().expect("a name");
         let path = api_path(["queues", text("vhost"), text("name")]);

@@ -28,7 +28,7 @@ use super::consumer::slots::ConsumerSlot;
 use super::delivery_history::DeliveryHistories;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
-use super::rules::splitmix64;
+use super::rules::{QueueRules, splitmix64};
 use super::table::TablePosition;
 use crate::settlement::ReturnCause;
 use crate::time::{Millis, Timestamp};
@@ -66,7 +66,16 @@ pub(super) struct ConsumerFailures {
     /// How many messages it has added to the streak with their first failure, since its last ack.
     pub(super) since_ack: u32,
     /// Whether it is cancelled, and probably requeues messages that it has not started.
-    pub(super) is_leaving: bool,
+    is_leaving: bool,
+}
+
+impl ConsumerFailures {
+    /// Notes the cancel of a consumer that holds so many deliveries. One that takes a few messages
+    /// and cancels has yet to process them.
+    pub(super) fn on_cancel(&mut self, rules: &QueueRules, held: u32) {
+        let has_few = held <= 1 || verdict::is_exact(rules, ReturnCause::Nack, held);
+        self.is_leaving = !has_few || self.since_ack > 0;
+    }
 }
 
 /// Deliveries that fail together.

@@ -6,9 +6,8 @@ use crate::policy_value::PolicyValue;
 use crate::refusal::ArgumentError;
 use crate::settings::QueueKind::{self, Classic, Quorum, Stream};
 use crate::settings::{
-    FILTER_BYTES_RANGE, QueueSettings, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
+    FILTER_BYTES_RANGE, INITIAL_OFFSET_MAX, QueueSettings, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
 };
-use crate::stream::INITIAL_OFFSET_MAX;
 use crate::work_queue::{
     DEDUPLICATION_WINDOW_MAX_MS, DeduplicationSettings, DeliveryRate, GroupSettings, KeySource,
     RATE_PERIOD_MAX_MS,

@@ -8,7 +8,7 @@ use super::check;
 use super::queue_arguments::declaration;
 use crate::metadata::Metadata;
 use crate::refusal::Refusal;
-use crate::stream::INITIAL_OFFSET_MAX;
+use crate::settings::INITIAL_OFFSET_MAX;
 use crate::value_checks::{check_change, check_understood};
 
 #[test]

@@ -65,7 +65,7 @@ impl Definitions {
             } => dry_run(context, file),
             Self::Import {
                 file, accept_loss, ..
-            } => import_with(context, file, accept_loss),
+            } => import(context, file, accept_loss),
             Self::Diff { file } => match diff(context, &read(file)?)? {
                 0 => Ok(()),
                 differences => Err(Failure::new(
@@ -127,11 +127,7 @@ fn write(context: &CommandContext, file: &str, definitions: &Value) -> Result<()
     Ok(())
 }
 
-pub(crate) fn import(context: &CommandContext, file: &str) -> Result<()> {
-    import_with(context, file, &AcceptLoss::default())
-}
-
-fn import_with(context: &CommandContext, file: &str, accept_loss: &AcceptLoss) -> Result<()> {
+fn import(context: &CommandContext, file: &str, accept_loss: &AcceptLoss) -> Result<()> {
     let definitions = read(file)?;
     let spinner = progress::spinner(
         &format!("importing {}", summarize_counts(&definitions)),

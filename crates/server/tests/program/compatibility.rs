@@ -83,7 +83,7 @@ fn a_rabbitmq_conf_without_the_compatibility_switch_reports_the_differences() {
     assert!(line.contains("WARN"), "{line}");
     assert!(line.contains("set compatibility.rabbitmq"), "{line}");
 
-    for (switch, notes) in [("false", 5), ("true", 0)] {
+    for (switch, notes) in [("false", 6), ("true", 0)] {
         let mut check = with_conf(dir.path(), "heartbeat = 30");
         check.env("SLUICEMQ__COMPATIBILITY__RABBITMQ", switch);
         let output = check.arg("check-config").output().expect("it runs");

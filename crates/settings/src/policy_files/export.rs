@@ -147,7 +147,11 @@ pub fn export_policy_file(
         .expect("maps with string keys can be written");
 
     let mut reader = Reader::new(&|_, _| Vec::new(), None);
-    reader.file(Path::new("the export"), text.clone(), crate::yaml::read(&text));
+    reader.file(
+        Path::new("the export"),
+        text.clone(),
+        crate::yaml::read(&text),
+    );
     reader.check(None);
     let errors = reader.errors.into_iter();
     exporter

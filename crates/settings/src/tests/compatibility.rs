@@ -14,7 +14,7 @@ fn with_file(text: &str, assignments: &[&str]) -> LoadedSettings {
 
 #[test]
 fn the_switch_changes_the_defaults_and_is_named_as_their_origin() {
-    assert_eq!(rabbitmq_differences(&Settings::default()).len(), 5);
+    assert_eq!(rabbitmq_differences(&Settings::default()).len(), 6);
     let loaded = with_file("compatibility: {rabbitmq: true}", &[]);
     assert!(rabbitmq_differences(&loaded.settings).is_empty());
     let changed: Vec<String> = loaded

@@ -35,7 +35,7 @@ fn full_broker() -> Metadata {
             "sluicemq_author": {"user": "ann"}, "sluicemq_hides_passwords": true})
     };
     let objects = json!({
-        "users": [{"name": "ann", "password_hash": "aGFzaA==", "tags": ["policymaker"]}],
+        "users": [{"name": "ann", "password_hash": "mxx77xpPNUcHip9Rkx2YWMghHezjJyfwZGCBtJvAaBV9z0vA", "tags": ["policymaker"]}],
         "vhosts": [{"name": "v", "metadata": {"description": "d", "tags": ["t"],
             "default_queue_type": "quorum", "protected_from_deletion": true}}],
         "permissions": [{"user": "ann", "vhost": "v", "configure": "c", "write": "w", "read": "r"}],

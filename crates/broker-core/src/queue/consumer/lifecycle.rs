@@ -256,9 +256,8 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(in crate::queue) fn cancel_consumer(&mut self, at: u32, by_timeout: bool) {
         self.round_robin.leave(at, &mut self.slots);
         self.remove_candidate(at);
-        // A consumer that takes one message and cancels has yet to process that one.
         let slot = self.slots.get_mut(at);
-        slot.failures.is_leaving = slot.unacked.len() > 1 || slot.failures.since_ack > 0;
+        slot.failures.on_cancel(&self.rules, slot.unacked.len());
         self.slots.cancel(at, by_timeout);
     }
 

@@ -46,9 +46,9 @@ fn its_wait_stands_still_without_a_consumer_but_its_ttl_does_not() {
 fn a_length_limit_drops_only_what_the_consumer_would_not_have_had() {
     let script = "
         enqueue b => -
-        enqueue c => b!maxlen
+        enqueue c => b!maxlength
         expect ready 2
-        close c1 => a!maxlen
+        close c1 => a!maxlength
         ";
     check_after_two_failures("max-length=1", script);
 }
