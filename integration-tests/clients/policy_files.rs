@@ -63,11 +63,11 @@ impl Fixture {
     #[track_caller]
     fn sluicectl_as(&self, user: &str, code: i32, arguments: &str) -> (String, String) {
         let address = self.broker.management().expect("an address");
-        let url = format!("http://{user}:{user}@{address}");
+        let url = format!("http://{address}");
         let mut command = Command::new(built("sluicectl"));
         command
             .current_dir(&self.dir)
-            .args(["--url", &url])
+            .args(["--url", &url, "--user", user, "--password", user])
             .args(arguments.split(' '));
         let output = command.output().expect("sluicectl runs");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
@@ -388,10 +388,9 @@ fn an_export_sets_up_an_equal_broker() {
     assert_eq!(target.sluicectl(0, "policy export").0, exported);
     assert!(target.can_log_in("admin", "first"));
     source.sluicectl(0, "definitions export d.json");
-    // A definitions file has no place for the defaults of a vhost.
     assert_eq!(
         source.sluicectl(0, "policy export --from d.json").0,
-        exported.replace("    defaults:\n      hold-timeout: 30s\n", "")
+        exported
     );
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration_tests::methods::basic_reject;
+use integration_tests::request::basic_reject;
 use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon};
 
 use crate::local_cluster::{TestCluster, others};

@@ -79,7 +79,8 @@ fn a_follower_explains_an_outage_and_lists_it_from_a_minute_until_its_end() {
     let (worker, http) = (start_worker(cluster.channel(first)), cluster.http(second));
     expect_outage(&worker, &http);
     assert!(http.problems("deliveries-failing").is_empty());
-    expect_after(PROBLEM_AFTER, "the problem", &json!("critical"), || {
+    // A new cluster balances its leaders, and the next leader counts the minute again.
+    expect_after(2 * PROBLEM_AFTER, "the problem", &json!("critical"), || {
         fail_deliveries(&worker);
         Value::from(http.problems("deliveries-failing"))[0]["severity"].clone()
     });

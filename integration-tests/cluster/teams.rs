@@ -111,7 +111,8 @@ impl Company {
             .expect("It has the HTTP API.");
         let mut program = Command::new(built("sluicectl"));
         program.current_dir(self.directory(team));
-        program.args(["--url", &format!("http://{team}:{team}@{address}")]);
+        program.args(["--url", &format!("http://{address}")]);
+        program.args(["--user", team, "--password", team]);
         program
             .args(["policy", command, "policies.yaml"])
             .args(options);

@@ -146,6 +146,11 @@ impl CommandContext {
         let password = password.unwrap_or_else(|| USER_DEFAULT.into());
         let ca = global.ca.clone().or_else(|| self.context.ca.clone());
         let named_url = self.named_url();
+        // The request would otherwise be made as another user, who may be an administrator.
+        if named_url.as_ref().is_some_and(|url| url.contains('@')) {
+            let failure = Failure::usage("the broker's URL has a user name");
+            return Err(failure.next_step("remove it, and use --user NAME --password PASSWORD"));
+        }
         let local_url = named_url.is_none().then(local_node::api_url).flatten();
         // A node's certificate rarely names a loopback address. The address comes from the node's
         // private file, and is trusted as it is for plain HTTP.

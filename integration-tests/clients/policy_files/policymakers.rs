@@ -68,7 +68,10 @@ fn whatever_needs_more_permissions_is_refused() {
     let http = fixture.broker.http();
     http.put("/api/queues/%2F/foreign", &json!({"durable": true}));
     let keys = json!({"exchange": "t.new", "write": "^mine", "read": "^mine"});
+    // A topic permission can be set only for an exchange that exists, and outlives it.
+    http.put("/api/exchanges/%2F/t.new", &json!({"type": "topic"}));
     http.put("/api/topic-permissions/%2F/team", &keys);
+    http.ok("DELETE", "/api/exchanges/%2F/t.new", None);
     for contents in [
         "description: text",
         "limits: {max-queues: -1}",

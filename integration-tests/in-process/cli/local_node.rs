@@ -48,6 +48,20 @@ fn an_api_on_another_port_is_found_unless_a_url_is_given() {
 }
 
 #[test]
+fn a_user_name_in_the_url_is_refused_instead_of_ignored() {
+    let server = TestServer::start();
+    let refused = run(
+        &server,
+        &format!("whoami --url http://team:secret@{}", server.api),
+    );
+    assert_eq!(refused.code, 64, "{refused:?}");
+    assert!(
+        refused.err.contains("--user") && !refused.err.contains("secret"),
+        "{refused:?}"
+    );
+}
+
+#[test]
 fn an_api_with_only_tls_is_found_and_a_given_url_or_ca_is_still_verified() {
     let server = TestServer::start();
     server.run("delete_user guest").ok();

@@ -104,10 +104,7 @@ fn prune_deletes_only_the_policies_that_the_file_has_created() {
 /// that change something.
 fn mock_rabbitmq() -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!(
-        "http://team:secret@{}",
-        listener.local_addr().expect("an address")
-    );
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
     let (changes, received) = mpsc::channel();
     std::thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {

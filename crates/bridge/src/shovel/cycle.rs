@@ -18,7 +18,7 @@ pub(super) fn is_endless(definition: &Definition) -> bool {
     ) {
         (Some(_), _, _) => source.queue == destination.queue,
         // Each message keeps its exchange and its routing key.
-        (None, None, None) => true,
+        (None, None, None) => source.queue.is_some() || source.exchange.is_some(),
         (None, Some(exchange), Some(key)) if exchange.is_empty() => {
             source.queue.as_ref() == Some(key)
         }

@@ -554,7 +554,8 @@ fn unread_erlang_settings_for_logins_tls_listeners_and_definitions_are_errors() 
             assert!(!error.contains("hunter2"), "{error}");
         }
     }
-    let ldap = "auth_backends.1 = ldap\nauth_ldap.servers.1 = a.example\n\
+    let ldap = "auth_backends.1.authn = ldap\nauth_backends.1.authz = internal\n\
+                auth_ldap.servers.1 = a.example\n\
                 auth_ldap.user_dn_pattern = cn=${username},dc=example";
     let query = "[{rabbitmq_auth_backend_ldap, [{vhost_access_query, {constant, false}}]}].";
     let errors = conf(ldap)
