@@ -56,8 +56,8 @@ fn redrive_all(api: &Http, mut request: serde_json::Value) -> [u64; 2] {
     let mut counts = [0, 0];
     loop {
         let report = api.post("/api/queues/%2F/dead/redrive", &request);
-        counts[0] += report["matched"].as_u64().unwrap();
-        counts[1] += report["examined"].as_u64().unwrap();
+        counts[0] += report["matched"].as_u64().expect("a count");
+        counts[1] += report["examined"].as_u64().expect("a count");
         if report["more"] == false {
             return counts;
         }

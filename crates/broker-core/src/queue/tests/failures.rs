@@ -25,6 +25,10 @@ const CONCURRENT: Worker = Worker {
 
 /// Runs `check` for each case with a seed of its own, and reports all that fail.
 /// `SLUICEMQ_TEST_SEED` selects other seeds.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only the test reads the environment"
+)]
 fn for_each<T: std::fmt::Debug>(cases: impl IntoIterator<Item = T>, check: impl Fn(&T, u64)) {
     let first = std::env::var("SLUICEMQ_TEST_SEED").map_or(0, |it| it.parse().expect("a number"));
     let mut failed = Vec::new();
