@@ -132,7 +132,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// so two queues that federate each other do not pass messages back and forth.
     // rabbitmq docs: federated queues
     pub fn wants_upstream_messages(&mut self) -> bool {
-        if self.amounts.ready.messages > 0 || self.rules.is_paused || self.is_slowed() {
+        // A message in backoff does not count, because it may wait for others to succeed.
+        let is_paced = self.paced_deliveries().is_some();
+        if self.amounts.ready.messages > 0 || self.rules.is_paused || is_paced {
             return false;
         }
         let first = self.round_robin.first(&mut self.slots);

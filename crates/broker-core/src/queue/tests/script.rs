@@ -514,6 +514,7 @@ impl ScriptRunner {
                 "consumers" => counts.consumers,
                 "had-consumers" => u64::from(counts.had_consumers),
                 "late" => counts.late_settles,
+                "wants-upstream" => u64::from(self.queue.wants_upstream_messages()),
                 other => panic!("no count {other}"),
             };
             assert_eq!(seen, number(pair[1]), "{pair:?}: {counts:?}");

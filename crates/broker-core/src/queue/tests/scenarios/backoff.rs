@@ -1,4 +1,4 @@
-//! A message that waits for its next attempt is a ready message to every other rule.
+//! A message that waits for its next attempt is a ready message to nearly every other rule.
 
 use crate::queue::tests::script::check;
 
@@ -84,4 +84,9 @@ fn a_delayed_retry_grows_with_failures_that_do_not_count_and_ends_on_request() {
         retry-now => a^ c1:a*(0,2)
         ",
     );
+}
+
+#[test]
+fn it_does_not_keep_a_federated_queue_from_its_upstreams() {
+    check_after_two_failures("", "expect wants-upstream 1");
 }
