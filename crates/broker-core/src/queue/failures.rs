@@ -119,6 +119,18 @@ impl Failures {
 }
 
 impl<C: ContentHandle> QueueMachine<C> {
+    /// Notes that a delivery is about to be discarded. That is no success, and so no evidence. But a
+    /// consumer that disposes of a message at its first attempt is making progress.
+    pub(super) fn note_discard(&mut self, place: TablePosition) {
+        let has_failed = self.failures_of(place) > 0;
+        if let Some(state) = &mut self.failures {
+            state.backoffs.earn_retry();
+            if !has_failed {
+                state.pace.on_ack();
+            }
+        }
+    }
+
     /// Describes deliveries that are about to be requeued together. Returns `None` if none of them
     /// is a failure.
     pub(super) fn survey(

@@ -276,6 +276,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         let lease = self.slot_of(place);
+        self.note_discard(place);
         self.record_attempt(now, place, AttemptOutcome::Discarded(cause), 0);
         if let Some(message) = self.table.get_mut(place) {
             // Count the delivery that has just ended.

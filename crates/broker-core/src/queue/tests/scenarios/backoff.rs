@@ -90,3 +90,21 @@ fn a_delayed_retry_grows_with_failures_that_do_not_count_and_ends_on_request() {
 fn it_does_not_keep_a_federated_queue_from_its_upstreams() {
     check_after_two_failures("", "expect wants-upstream 1");
 }
+
+#[test]
+fn the_discard_of_a_message_that_has_not_failed_ends_the_pause_of_an_outage() {
+    let nacks = Vec::from_iter(('a'..='k').map(|name| format!("nack {name}"))).join("\n");
+    check(&format!(
+        "
+        queue quorum isolate
+        consumer c1 prefetch=20
+        publish a b c d e f g h i j k l x
+        {nacks}
+        advance 1000 => -
+        nack l => l^
+        publish y => -
+        discard a => a!discarded
+        discard x => x!discarded c1:y
+        "
+    ));
+}
