@@ -309,7 +309,7 @@ fn settle(client: &mut InternalClient, tags: &[u64], mode: AckMode) -> Result<()
     for tag in tags {
         match mode {
             AckMode::Ack => {}
-            AckMode::Nack => channel.nack(*tag, false, true)?,
+            AckMode::Nack => channel.put_back(*tag)?,
             AckMode::Reject => channel.reject(*tag, true)?,
             AckMode::Discard => channel.reject(*tag, false)?,
         }

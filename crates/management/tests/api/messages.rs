@@ -59,6 +59,20 @@ async fn what_is_published_is_got_in_order_and_stays_when_it_is_put_back() {
 }
 
 #[tokio::test]
+async fn putting_a_message_back_is_no_failed_delivery() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let arguments = json!({"x-queue-type": "quorum", "x-delivery-limit": 1});
+    let body = json!({"durable": true, "arguments": arguments});
+    admin.expect_put(201, "/api/queues/%2F/q", body).await;
+    assert!(publish(&admin, "q", "1").await && publish(&admin, "q", "2").await);
+    for _ in 0..4 {
+        let got = get(&admin, 5, "ack_requeue_true").await;
+        assert_eq!(payloads(&got), ["1", "2"]);
+    }
+}
+
+#[tokio::test]
 async fn binary_payloads_use_base64() {
     let server = TestServer::start().await;
     let admin = server.admin();

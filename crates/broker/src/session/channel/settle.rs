@@ -49,6 +49,14 @@ impl Channel {
         self.settle(once((tag, multiple)), how)
     }
 
+    /// Requeues a delivery that was only looked at, and so has not failed.
+    ///
+    /// # Errors
+    /// The tag is unknown or already settled.
+    pub fn put_back(&mut self, tag: u64) -> Result<(), Refusal> {
+        self.settle(once((tag, false)), Settlement::Requeue(ReturnCause::Broker))
+    }
+
     /// Handles `basic.reject`.
     ///
     /// # Errors
