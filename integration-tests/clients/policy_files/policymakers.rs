@@ -67,11 +67,10 @@ fn whatever_needs_more_permissions_is_refused() {
     let fixture = start();
     let http = fixture.broker.http();
     http.put("/api/queues/%2F/foreign", &json!({"durable": true}));
-    let keys = json!({"exchange": "t.new", "write": "^mine", "read": "^mine"});
-    // A topic permission can be set only for an exchange that exists, and outlives it.
-    http.put("/api/exchanges/%2F/t.new", &json!({"type": "topic"}));
-    http.put("/api/topic-permissions/%2F/team", &keys);
-    http.ok("DELETE", "/api/exchanges/%2F/t.new", None);
+    // Only an import can set a topic permission for an exchange that does not exist yet.
+    let keys =
+        json!({"vhost": "/", "user": TEAM, "exchange": "t.new", "write": "^mine", "read": "^mine"});
+    http.post("/api/definitions", &json!({"topic_permissions": [keys]}));
     for contents in [
         "description: text",
         "limits: {max-queues: -1}",
