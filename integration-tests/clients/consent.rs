@@ -317,3 +317,19 @@ fn a_dry_run_of_a_move_has_the_numbers_of_the_real_one() {
         assert_eq!(dry[1], refused, "{to}");
     }
 }
+
+#[test]
+fn an_override_that_has_ended_neither_hides_nor_causes_the_loss_of_an_import() {
+    let fixture = with_orders(100);
+    let http = fixture.broker.http();
+    let ended = |max_length: u64| {
+        json!({"vhost": "/", "name": "ended", "pattern": "^orders$", "additive": true,
+               "until_ms": 1_000, "definition": {"max-length": max_length}})
+    };
+    let plan = http.post("/api/import-plan", &json!({"policies": [ended(10)]}));
+    assert_eq!(losses(&plan), json!([]));
+
+    let import = json!({"policies": [limit(), ended(1_000)]});
+    let answer = http.send("POST", "/api/definitions?accept_loss=false", Some(&import));
+    assert_eq!(losses(&answer.expect_status(412).json())[0]["text"], DROPS);
+}

@@ -7,6 +7,7 @@ use broker_core::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use broker_core::value_checks;
 
 use super::import_error;
+use crate::base::time::wall_ms;
 use crate::cluster::links;
 use crate::error::{ApiError, Result};
 
@@ -24,6 +25,9 @@ pub(super) fn apply_change(
     change: &MetadataChange,
     metadata: &mut Metadata,
 ) -> std::result::Result<(), ChangeError> {
+    if progress.skip_if_ended(change, wall_ms()) {
+        return Ok(());
+    }
     if let Some(reason) = link_error(metadata, change) {
         return Err(ChangeError::Link(reason));
     }
