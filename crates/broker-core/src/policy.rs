@@ -226,7 +226,7 @@ pub struct Policy {
 }
 
 /// The priority of a policy. It is usually an integer, but may have a fraction.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub struct PolicyPriority(f64);
 
 impl PolicyPriority {
