@@ -1,8 +1,8 @@
 //! Combines `auth_backends.*` into the chain of back ends, and the keys of the LDAP servers into
 //! URLs.
 //!
-//! An entry of the chain whose back end cannot work with the given settings is left out and
-//! reported, so that the broker still starts with the other entries.
+//! An entry of the chain whose back end cannot work with the given settings stops the start,
+//! unless the broker's own configuration chooses the back ends.
 
 use std::collections::BTreeMap;
 
@@ -82,14 +82,9 @@ fn chain(conf: &mut Translation<'_>) {
         }
     }
     for (index, why) in dropped {
-        // Without any entry, the default chain admits internal users that the file does not.
-        conf.outcomes[index] = if chain.is_empty() {
-            ConfOutcome::Unprotected {
-                why,
-                protects: Protected::Backends,
-            }
-        } else {
-            ConfOutcome::Unsupported(why)
+        conf.outcomes[index] = ConfOutcome::Unprotected {
+            why,
+            protects: Protected::Backends,
         };
     }
     let Some(index) = first_line else {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use serde_yaml::Value;
 
+use super::protection::Protected;
 use super::report::ConfOutcome;
 use super::translation::Translation;
 use crate::scalar::Listen;
@@ -36,11 +37,12 @@ fn proxy_protocol(conf: &mut Translation<'_>) {
         return;
     }
     if !conf.is_set_later("proxy_protocol.trusted_sources") {
-        conf.outcomes[index] = ConfOutcome::Unsupported(
-            "connections that begin with a PROXY header are refused until \
-             proxy_protocol.trusted_sources lists the proxies; set it in broker.yaml or as \
-             SLUICEMQ__PROXY_PROTOCOL__TRUSTED_SOURCES",
-        );
+        conf.outcomes[index] = ConfOutcome::Unprotected {
+            why: "connections that begin with a PROXY header are refused until \
+                  proxy_protocol.trusted_sources lists the proxies; set it in broker.yaml or as \
+                  SLUICEMQ__PROXY_PROTOCOL__TRUSTED_SOURCES",
+            protects: Protected::Broker,
+        };
         return;
     }
     let listeners = ["amqp", "amqps", "additional_amqp", "additional_amqps"];

@@ -176,7 +176,7 @@ fn settings_are_applied_in_rabbitmqs_notation() {
 fn the_proxy_protocol_applies_only_with_trusted_sources() {
     let without = conf("proxy_protocol = true");
     assert_eq!(without.changed(), "");
-    assert_eq!(without.severities(), [false]);
+    assert_eq!(without.severities(), [true]);
 
     let with = without.variable(
         "SLUICEMQ__PROXY_PROTOCOL__TRUSTED_SOURCES",
@@ -402,7 +402,7 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
         ("management.something_new = 1", false),
         ("prometheus.path = /other", false),
         ("cluster_formation.peer_discovery_backend = k8s", false),
-        ("auth_backends.1 = ldap\nauth_backends.2 = internal", false),
+        ("auth_backends.1 = ldap\nauth_backends.2 = internal", true),
         ("auth_backends.1 = ldap", true),
         (
             "auth_backends.1.authn = internal\nauth_backends.1.authz = http",
@@ -419,6 +419,12 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
     ] {
         assert_eq!(conf(text).severities(), [is_error], "{text}");
     }
+}
+
+#[test]
+fn an_unusable_back_end_is_a_warning_if_another_source_chooses_the_back_ends() {
+    let setup = conf("auth_backends.1 = ldap").set("auth.backends=internal");
+    assert_eq!(setup.severities(), [false]);
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub(super) const RULES: Table = &[
         "proxy_protocol",
         Rule::Combined(
             "proxy_protocol.listeners",
-            "all AMQP listeners; unsupported unless `proxy_protocol.trusted_sources` is set",
+            "all AMQP listeners; an error unless `proxy_protocol.trusted_sources` is set",
         ),
     ),
     (
