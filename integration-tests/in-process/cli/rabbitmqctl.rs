@@ -318,6 +318,13 @@ fn clients_get_the_reason_when_an_operator_closes_their_connection() {
 }
 
 #[test]
+fn a_password_that_fits_into_no_path_is_hashed() {
+    let server = TestServer::start();
+    let hash = server.run_words(&["hash_password", "-q", ""]).ok();
+    assert_eq!(hash.trim_end().len(), 48, "{hash}");
+}
+
+#[test]
 fn a_pre_hashed_password_is_stored_as_the_hash() {
     let server = TestServer::start();
     let hash = server.run("hash_password -q pw").ok();

@@ -175,9 +175,15 @@ pub(super) fn clear_auth_backend_cache(
 pub(super) fn hash_password(context: &CommandContext, command_line: &CommandLine) -> Result<()> {
     let [password] = command_line.exact_arguments(["password"])?;
     command_line.banner(&format!("Will hash password {password}"));
-    let hash = context
-        .client()?
-        .get(&format!("/api/auth/hash_password/{}", encoded(password)))?;
+    let client = context.client()?;
+    let path = "/api/auth/hash_password";
+    let hash = match client.post(path, &json!({"password": password})) {
+        // rabbitmq: up to 4.3, it takes the password only in the path
+        Err(ClientError::Refused {
+            status: 404 | 405, ..
+        }) => client.get(&format!("{path}/{}", encoded(password)))?,
+        other => other?,
+    };
     print(&format!("{}\n", string(&hash, "ok")));
     Ok(())
 }
