@@ -83,6 +83,12 @@ fn settings_are_applied_in_rabbitmqs_notation() {
         ("heartbeat = 30 # seconds", "limits.heartbeat = 30s"),
         ("# first\rheartbeat = 0\r", "limits.heartbeat = off"),
         ("heartbeat = x\nheartbeat = 5", "limits.heartbeat = 5s"),
+        ("max_channels = 64", "limits.channel_max = 64"),
+        (
+            "consumer_timeout_response = notify_consumer",
+            "quorum.consumer_timeout_action = cancel",
+        ),
+        ("consumer_timeout_response = close_channel", ""),
         (
             "vm_memory_high_watermark.absolute = 1073741824",
             "memory.high_watermark = 1GiB",

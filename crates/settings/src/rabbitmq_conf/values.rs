@@ -40,6 +40,14 @@ pub(super) fn user_or_none(value: &str) -> Converted {
     }
 }
 
+pub(super) fn timeout_response(value: &str) -> Converted {
+    match value {
+        "notify_consumer" => plain("cancel"),
+        "close_channel" => plain("close"),
+        _ => Err("notify_consumer or close_channel"),
+    }
+}
+
 /// Converts a size. `2GB` and `2G` are powers of 1000, `2GiB` and `2Gi` powers of 1024, in any
 /// letter case.
 pub(super) fn size(value: &str) -> Converted {

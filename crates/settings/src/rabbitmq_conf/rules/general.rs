@@ -126,7 +126,7 @@ pub(super) const RULES: Table = &[
         Rule::Value("limits.frame_max", values::frame_size),
     ),
     (
-        "channel_max max_channels_per_connection",
+        "channel_max max_channels max_channels_per_connection",
         Rule::Value("limits.channel_max", values::channels),
     ),
     (
@@ -169,6 +169,10 @@ pub(super) const RULES: Table = &[
     (
         "consumer_timeout",
         Rule::Value("quorum.consumer_timeout", values::timeout),
+    ),
+    (
+        "consumer_timeout_response",
+        Rule::Value("quorum.consumer_timeout_action", values::timeout_response),
     ),
     (
         "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration",

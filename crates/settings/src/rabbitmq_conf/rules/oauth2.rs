@@ -120,6 +120,32 @@ pub(super) const RULES: Table = &[
         ),
     ),
     (
+        "auth_oauth2.verify_issuer \
+         auth_oauth2.oauth_providers.*.verify_issuer",
+        Rule::Unsupported(
+            "true",
+            "a token's issuer is checked whenever the provider has an issuer; list \
+             others in `accepted_issuers` of broker.yaml",
+        ),
+    ),
+    (
+        "auth_oauth2.discovery.verify_issuer \
+         auth_oauth2.oauth_providers.*.discovery.verify_issuer",
+        Rule::Unsupported(
+            "",
+            "the issuer is checked in each token, not in the discovery document; list \
+             others in `accepted_issuers` of broker.yaml",
+        ),
+    ),
+    (
+        "auth_oauth2.discovery.verify_https_endpoints \
+         auth_oauth2.oauth_providers.*.discovery.verify_https_endpoints",
+        Rule::Unsupported(
+            "true",
+            "the provider's URLs must be https, except on loopback",
+        ),
+    ),
+    (
         "auth_oauth2.https.depth auth_oauth2.oauth_providers.*.https.depth",
         Rule::Unsupported(
             "",

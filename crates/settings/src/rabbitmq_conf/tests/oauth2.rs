@@ -105,6 +105,22 @@ fn a_web_ui_login_that_cannot_work_leaves_the_password_form() {
 }
 
 #[test]
+fn checks_of_the_provider_cannot_be_switched_off() {
+    for key in ["verify_issuer", "discovery.verify_https_endpoints"] {
+        let setup = |value: &str| conf(&format!("{BASE}auth_oauth2.{key} = {value}")).set(BACKEND);
+        assert!(setup("true").severities().is_empty(), "{key}");
+        assert_eq!(setup("false").severities(), [false], "{key}");
+    }
+    let setup = conf(&format!(
+        "{BASE}auth_oauth2.discovery.verify_issuer = false"
+    ))
+    .set(BACKEND);
+    let loaded = setup.loaded();
+    let findings = loaded.findings();
+    assert!(findings[0].text.contains("accepted_issuers"));
+}
+
+#[test]
 fn the_chain_of_the_same_file_enables_the_switches() {
     let setup = conf(&format!(
         "{BASE}auth_backends.1 = rabbit_auth_backend_oauth2\nmanagement.oauth_enabled = true\n\
