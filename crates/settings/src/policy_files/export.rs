@@ -321,9 +321,7 @@ impl Exporter {
             let object = ImportedObject::new("user", None, name);
             let mut hash = &*record.password_hash;
             if !is_password_hash(hash, Some(&record.hashing_algorithm)) {
-                self.warnings.push(format!(
-                    "left out the password hash of {object}: it is invalid"
-                ));
+                // The import has warned about it.
                 hash = "";
             }
             let mut user = Fields::default()

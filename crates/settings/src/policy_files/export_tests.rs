@@ -102,6 +102,17 @@ fn export(metadata: &Metadata) -> String {
         .text
 }
 
+#[test]
+fn an_invalid_password_hash_is_left_out_with_one_warning() {
+    let user = json!({"name": "app", "password_hash": "AAAA", "tags": ""});
+    let definitions: Definitions = serde_json::from_value(json!({"users": [user]})).unwrap();
+    let file = export_policy_file(definitions, Vec::new(), &VhostName::new("/"), true).unwrap();
+    assert!(!file.text.contains("AAAA"), "{}", file.text);
+    let warnings = file.warnings.iter();
+    let about_hashes = warnings.filter(|text| text.contains("password hash"));
+    assert_eq!(about_hashes.count(), 1, "{:?}", file.warnings);
+}
+
 /// Checks that no variable stands for two secrets.
 fn check_variables(source: &Metadata, copy: &Metadata) {
     let mut values: BTreeMap<String, String> = BTreeMap::new();
