@@ -67,7 +67,8 @@ impl Fixture {
         let mut command = Command::new(built("sluicectl"));
         command
             .current_dir(&self.dir)
-            .args(["--url", &url, "--user", user, "--password", user])
+            .envs([("SLUICECTL_USER", user), ("SLUICECTL_PASSWORD", user)])
+            .args(["--url", &url])
             .args(arguments.split(' '));
         let output = command.output().expect("sluicectl runs");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
