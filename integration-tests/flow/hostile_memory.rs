@@ -99,7 +99,7 @@ fn abuse_http(http: &Http) {
         );
     }
     let moved = http.post(
-        "/api/queues/%2F/deep/move",
+        "/api/queues/%2F/deep/move?accept_loss=true",
         &json!({"to": {"queue": "sink"}}),
     );
     assert!(
