@@ -110,7 +110,8 @@ fn a_node_with_another_secret_is_refused() {
     let why = "cluster.secret is the same on every node";
     cluster.node(3).expect_unready_start(None, &options, why);
     expect_soon("the reason is logged", &true, || {
-        let log = cluster.node(1).stderr_tail();
+        // The node is ended after its first refusal, which may come from either of the others.
+        let log = [1, 2].map(|node| cluster.node(node).stderr_tail()).concat();
         log.contains("cluster.secret must be the same on every node")
     });
 }
