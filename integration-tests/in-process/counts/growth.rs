@@ -24,6 +24,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::doubled("growth: requeue storm, quorum", 4_000, |messages| {
             requeue_storm(messages, QueueKind::Quorum);
         }),
+        Case::doubled("growth: outage", 16_000, outage),
         Case::doubled("growth: priorities, classic", 10_000, |messages| {
             priorities(messages, QueueKind::Classic);
         }),
@@ -58,7 +59,11 @@ fn settings(kind: QueueKind) -> QueueSettings {
 /// Nacks each message separately, newest first. This is the worst order, because each one belongs
 /// before all that were already requeued.
 fn requeue_storm(messages: u64, kind: QueueKind) {
-    let mut harness = QueueHarness::new(kind, &settings(kind));
+    let settings = QueueSettings {
+        isolate_poison_messages: false,
+        ..settings(kind)
+    };
+    let mut harness = QueueHarness::new(kind, &settings);
     harness.add_consumer(1, u16::MAX, false);
     harness.enqueue(messages, |_| None);
     harness.dispatch();
@@ -71,6 +76,21 @@ fn requeue_storm(messages: u64, kind: QueueKind) {
         }
     });
     assert_eq!(harness.held.len() as u64, messages);
+}
+
+/// Nacks each message separately, in a queue that takes that for an outage.
+fn outage(messages: u64) {
+    let mut harness = QueueHarness::new(QueueKind::Quorum, &settings(QueueKind::Quorum));
+    harness.add_consumer(1, u16::MAX, false);
+    harness.enqueue(messages, |_| None);
+    harness.dispatch();
+    counted(&mut || {
+        for (holder, entry) in std::mem::take(&mut harness.held) {
+            harness.settle(holder, &[entry], Settlement::Requeue(ReturnCause::Nack));
+        }
+        harness.dispatch();
+    });
+    assert_eq!(harness.queue.counts().ready, messages);
 }
 
 /// Enqueues messages with rotating priorities, delivers them and acks them one by one.
