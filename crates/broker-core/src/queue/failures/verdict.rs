@@ -18,6 +18,9 @@ const EXCUSED_MAX: u32 = 50;
 /// The first and the greatest bound of a wait, and of the pause of an outage.
 const BACKOFF_MIN: Millis = Millis(100);
 const BACKOFF_MAX: Millis = Millis(5_000);
+/// The greatest bound after a reject that counts. Its client expects the message back soon.
+// rabbitmq: such a message returns at once, and leaves at the limit
+const REJECT_BACKOFF_MAX: Millis = Millis(1_250);
 /// Messages that have failed together are spread over this many times as long as they were held,
 /// so that the next failure has fewer of them.
 const SPREAD_FACTOR: u64 = 8;
@@ -124,6 +127,8 @@ pub(super) fn judge(rules: &QueueRules, failure: &Circumstances) -> Verdict {
     let bound = doubled(failure.failures.saturating_sub(2));
     let backoff = if is_exact && counts || failure.failures == 1 && !failure.is_outage {
         None
+    } else if counts && cause == ReturnCause::Reject {
+        Some((bound.min(REJECT_BACKOFF_MAX), BackoffKind::Alone))
     } else if is_singled_out {
         Some((bound, BackoffKind::Alone))
     } else {
@@ -281,7 +286,7 @@ mod tests {
         let bounds = [1, 2, 3, 7, 8, u32::MAX].map(|failures| {
             let failure = Circumstances {
                 failures,
-                ..lone(Reject)
+                ..lone(Nack)
             };
             judge(&by_default, &failure).backoff.map_or(0, |it| it.0.0)
         });
@@ -292,6 +297,12 @@ mod tests {
         };
         let spread = Some((Millis(8_000), BackoffKind::Together));
         assert_eq!(judge(&by_default, &together).backoff, spread);
+        let rejected = Circumstances {
+            failures: 20,
+            ..lone(Reject)
+        };
+        let soon = Some((REJECT_BACKOFF_MAX, BackoffKind::Alone));
+        assert_eq!(judge(&by_default, &rejected).backoff, soon);
         let set = rules(true, DeliveryLimitCounts::Returns);
         assert_eq!(judge(&set, &lone(Nack)).backoff, None);
     }
