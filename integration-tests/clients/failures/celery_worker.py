@@ -4,6 +4,7 @@ Celery acknowledges a task that raises, so a task has to ask for its requeue. At
 cancels, acknowledges the running tasks, and closes the channel with the reply code 0.
 """
 
+import os
 from celery import Celery
 from celery.exceptions import Reject
 
@@ -34,4 +35,5 @@ def run(job: int) -> None:
 app.task(run, name="job")
 
 if __name__ == "__main__":
-    app.worker_main(["worker", f"--concurrency={PROCESSES}"])
+    # Workers of one machine need names of their own.
+    app.worker_main(["worker", f"--concurrency={PROCESSES}", f"--hostname={os.getpid()}@%h"])
