@@ -5,6 +5,7 @@ cancels, acknowledges the running tasks, and closes the channel with the reply c
 """
 
 import os
+
 from celery import Celery
 from celery.exceptions import Reject
 
