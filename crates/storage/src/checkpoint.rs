@@ -348,8 +348,9 @@ impl Checkpoints {
     }
 
     /// Returns the file, its length, and a guard. No set is added until the guard is dropped.
+    /// A set that is still being written is left out, so this waits for no I/O.
     pub(crate) fn freeze(&self) -> (Arc<dyn DiskFile>, u64, impl Drop + '_) {
-        let state = self.state.upgradable_read();
+        let state = self.state.read();
         (Arc::clone(&state.file), state.bytes, state)
     }
 

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::format::Decoded;
 pub(crate) use self::format::{ListedSegment, Listing};
@@ -85,6 +85,8 @@ pub(crate) struct Manifest {
     delay_ms: AtomicU64,
     /// Whether the segments that a killed process left in the page cache have been synced.
     pub(crate) may_save: AtomicBool,
+    /// Held by a backup while it captures the files. See `without_removals`.
+    capture: Mutex<()>,
     /// Held for the whole of a save.
     copies: Mutex<Copies>,
     /// Kept only in memory.
@@ -193,6 +195,7 @@ impl Manifest {
             due: Mutex::new(None),
             delay_ms: AtomicU64::new(SAVE_DELAY_MS),
             may_save: AtomicBool::new(false),
+            capture: Mutex::new(()),
             copies: Mutex::new(copies),
             damaged: Arc::default(),
         })
@@ -264,7 +267,7 @@ impl Manifest {
 
     /// Saves if the manifest on disk lists any of these segments.
     pub(crate) fn save_if_listed(&self, keys: &[(StoreId, u32)]) -> Result<()> {
-        let copies = self.copies.lock();
+        let copies = self.copies_for_save();
         let listed = &copies.stored.listing.segments;
         let is_listed = keys.iter().any(|key| listed.contains_key(key));
         drop(copies);
@@ -274,7 +277,7 @@ impl Manifest {
     /// Makes everything durable that was noted or forgotten so far. It must not be called again
     /// after a failure, which may have left either copy torn.
     pub(crate) fn save(&self) -> Result<()> {
-        let mut copies = self.copies.lock();
+        let mut copies = self.copies_for_save();
         *self.due.lock() = None;
         let journal = self.journal.lock().clone();
         let segments = self.segments.lock().clone();
@@ -310,13 +313,19 @@ impl Manifest {
 
     /// Saves the manifest unless it lists all that is durable of the segments.
     pub(crate) fn save_segments(&self) -> Result<()> {
-        let is_listed = self.copies.lock().stored.listing.segments == *self.segments.lock();
+        let is_listed = self.copies_for_save().stored.listing.segments == *self.segments.lock();
         if is_listed { Ok(()) } else { self.save() }
     }
 
-    /// Runs `work` while no listed file can be removed, since a save precedes each removal.
+    fn copies_for_save(&self) -> MutexGuard<'_, Copies> {
+        drop(self.capture.lock());
+        self.copies.lock()
+    }
+
+    /// Runs `work` while no listed file can be removed, since a save precedes each removal. It does not
+    /// wait for a save that has begun, whose files are unlisted already.
     pub(crate) fn without_removals<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _copies = self.copies.lock();
+        let _capture = self.capture.lock();
         work()
     }
 

@@ -22,7 +22,7 @@ use crate::base::clock_file;
 use crate::base::data_dir::{CLOCK, DISPUTES, IDENTITY, PEERS, RESTORED};
 use crate::format::{backup_archive, dead_letter_file};
 
-/// The longest time that the journal stays paused, as it does while another node's disk is slow.
+/// The longest time that the journal stays paused, as it does while another node is slow to answer.
 const PAUSE_MAX: Duration = Duration::from_millis(2_500);
 /// How often a paused node checks that the other nodes still respond.
 const PEER_POLL: Duration = Duration::from_millis(50);

@@ -13,13 +13,17 @@ use crate::uncached::UncachedDisk;
 impl Checkpoints {
     /// Verifies the sets that are durable now, unless the file is rewritten meanwhile.
     pub(crate) fn scrub(&self, disk: &Arc<UncachedDisk>) -> Result<()> {
-        let (before, bytes, frozen) = self.freeze();
-        drop(frozen);
+        // This lock waits for a rewrite, which replaces the file before the state.
+        let current = || {
+            let state = self.state.upgradable_read();
+            (Arc::clone(&state.file), state.bytes)
+        };
+        let (before, bytes) = current();
         let path = self.dir.join(NAME);
         let verified = disk
             .open(&path, bytes)
             .and_then(|file| verify(&*file, &path, bytes));
-        if Arc::ptr_eq(&before, &self.freeze().0) {
+        if Arc::ptr_eq(&before, &current().0) {
             verified
         } else {
             Ok(())

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use storage::{BackupImage, Options, Storage};
+use storage::{BackupImage, Options, Storage, StoreId};
 
 use crate::support::disk::SimulatedDisk;
 use crate::support::harness::{DIR, Running};
@@ -94,4 +94,31 @@ fn the_disk_usage_can_be_read_during_the_pause() {
             .checkpoint_bytes
             > 0
     );
+}
+
+/// The other nodes of a cluster wait for the capture with paused journals.
+#[test]
+fn a_capture_waits_for_no_sync_of_a_slow_disk() {
+    let running = Running::start_with(options(), SimulatedDisk::with_files([]));
+    let storage = &running.storage;
+    let put = |covered| {
+        storage
+            .checkpoints()
+            .put(&[(StoreId(99), covered, b"state")])
+    };
+    let is_captured_during_sync = |start_sync: &(dyn Fn() + Sync)| {
+        let sync = running.disk.hold_next_sync();
+        let (sender, paused) = std::sync::mpsc::channel();
+        std::thread::scope(|scope| {
+            scope.spawn(start_sync);
+            sync.wait();
+            scope.spawn(|| storage.capture_backup(|| sender.send(()).unwrap()).unwrap());
+            let is_captured = paused.recv_timeout(Duration::from_secs(20)).is_ok();
+            sync.wait();
+            is_captured
+        })
+    };
+    assert!(is_captured_during_sync(&|| put(1).unwrap()));
+    // The next sync is that of the manifest, which lists the new set.
+    assert!(is_captured_during_sync(&|| {}));
 }
