@@ -174,8 +174,6 @@ fn declaration(options: &SoakOptions) -> QueueDeclaration {
     arguments.insert("x-queue-type", options.queue_type.as_str());
     if options.queue_type == "quorum" {
         arguments.insert("x-delivery-limit", -1_i64);
-        // The oracle checks the order of first deliveries, which the probes of an outage change.
-        arguments.insert("x-isolate-poison-messages", false);
     }
     QueueDeclaration {
         durable: true,

@@ -1,5 +1,6 @@
 //! When failed messages are delivered again: the end of their waits, and of the queue's pauses.
 
+use super::EXAMINED_MAX;
 use super::backoff::BackoffKind;
 use super::pace::Pace;
 use crate::queue::counts::Amount;
@@ -18,6 +19,9 @@ const IDLE_SEARCH_MAX: usize = 64;
 
 /// In an ordered queue, one in this many pauses may end with a later message.
 const PAUSES_PER_OVERTAKING: u32 = 8;
+
+/// The newest message is tried out of turn only once others have been failing for this long.
+const NEWEST_AFTER: Millis = Millis(15_000);
 
 impl<C: ContentHandle> QueueMachine<C> {
     /// Makes an unlinked message wait for its next attempt.
@@ -117,7 +121,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         if state.evidence.unanswered() == 0 && !has_histories && !self.is_slowed() {
             self.failures = None;
-        } else if let Some(probe) = ended_pause.and_then(|nth| self.probe(nth, is_outage)) {
+        } else if let Some(probe) = ended_pause.and_then(|nth| self.probe(now, nth, is_outage)) {
             self.end_wait(probe);
             self.ready.move_to_front_of_returned(probe);
         } else {
@@ -142,19 +146,27 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Returns the message to try after this pause in place of the next one, which may be bad.
-    fn probe(&self, nth_pause: u32, is_outage: bool) -> Option<TablePosition> {
+    fn probe(&self, now: Timestamp, nth_pause: u32, is_outage: bool) -> Option<TablePosition> {
         if self.has_groups() {
             // The groups take turns anyway.
             None
         } else if self.rules.single_active {
             let is_due = nth_pause > 0 && nth_pause.is_multiple_of(PAUSES_PER_OVERTAKING);
             is_due.then(|| self.first_within_limit()).flatten()
-        } else if is_outage && nth_pause.is_multiple_of(2) {
+        } else if is_outage && nth_pause.is_multiple_of(2) && self.has_lasting_failure(now) {
             // A long run of bad messages must not hide the good ones behind it.
             self.ready.newest(&self.table)
         } else {
             None
         }
+    }
+
+    /// Returns whether one of the next messages to be retried first failed `NEWEST_AFTER` ago.
+    fn has_lasting_failure(&self, now: Timestamp) -> bool {
+        (self.ready.returned_positions().take(EXAMINED_MAX))
+            .chain(self.backoff_positions().take(EXAMINED_MAX))
+            .filter_map(|place| self.histories.as_ref()?.failure_record(place))
+            .any(|record| now.since(record.first_at) >= NEWEST_AFTER)
     }
 
     /// Returns the first message that plain counting would not have dead-lettered yet, if those

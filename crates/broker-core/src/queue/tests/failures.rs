@@ -402,6 +402,19 @@ fn a_run_of_bad_jobs_does_not_hide_the_good_ones_behind_it() {
 }
 
 #[test]
+fn the_newest_job_keeps_its_place_in_a_short_outage() {
+    for_each((2..=14).map(|seconds| seconds * SECOND), |&ms, seed| {
+        let mut run = Run::new(&settings(None), &[SERIAL], seed);
+        run.publish(5_000);
+        run.is_outage = true;
+        run.run_for(ms);
+        run.is_outage = false;
+        run.finish(2 * MINUTE, "the recovery");
+        assert!(!run.acked[..4_000].contains(&5_000));
+    });
+}
+
+#[test]
 fn twenty_deploys_cost_no_job_and_leave_no_worker_idle() {
     let slow = |job_ms, worker| Worker { job_ms, ..worker };
     let workers = [
