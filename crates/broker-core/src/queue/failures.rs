@@ -5,7 +5,7 @@
 //! gathers its inputs and carries out its result.
 //!
 //! - A *failure* is a requeue that the client has caused. See `verdict::is_failure`.
-//! - An *incident* is a set of deliveries that fail together, such as those of a closed channel.
+//! - A *joint failure* is a set of deliveries that fail together, such as those of a closed channel.
 //! - The *streak* and the *witnesses* say whether other messages succeed. See `evidence`.
 //! - A message in *backoff* waits for its next attempt, and counts as ready. See `backoff`.
 //! - An *outage* pauses the whole queue, which then resumes in steps. See `pace`.
@@ -80,12 +80,12 @@ impl ConsumerFailures {
 
 /// Deliveries that fail together.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Incident {
+pub(super) struct JointFailure {
     size: u32,
     /// The message with the most failures, including this one, and their number.
     worst: (TablePosition, u32),
-    /// The most failures of any other message that may have caused the incident.
-    company: Option<u32>,
+    /// The most failures of any other message that may have caused the joint failure.
+    most_of_others: Option<u32>,
     /// How many of its messages have been judged.
     judged: u32,
     /// Whether one of its messages stands for it in the streak.
@@ -113,8 +113,8 @@ impl Failures {
     ) {
         let record = histories.and_then(|histories| histories.failure_record(delivery.1));
         self.evidence.on_ack(delivery, record);
-        self.backoffs.earn_retry();
-        self.pace.on_ack();
+        self.backoffs.on_settlement();
+        self.pace.on_progress();
     }
 }
 
@@ -122,11 +122,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Notes that a delivery is about to be discarded. That is no success, and so no evidence. But a
     /// consumer that disposes of a message at its first attempt is making progress.
     pub(super) fn note_discard(&mut self, place: TablePosition) {
-        let has_failed = self.failures_of(place) > 0;
+        let has_failed = self.failures.is_some() && self.failures_of(place) > 0;
         if let Some(state) = &mut self.failures {
-            state.backoffs.earn_retry();
+            state.backoffs.on_settlement();
             if !has_failed {
-                state.pace.on_ack();
+                state.pace.on_progress();
             }
         }
     }
@@ -137,7 +137,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         requeues: &[(TablePosition, ReturnCause)],
-    ) -> Option<Incident> {
+    ) -> Option<JointFailure> {
         let mut failed = requeues
             .iter()
             .filter(|(place, cause)| {
@@ -145,34 +145,34 @@ impl<C: ContentHandle> QueueMachine<C> {
             })
             .map(|(place, cause)| (*place, *cause, self.failures_of(*place).saturating_add(1)));
         let (place, cause, failures) = failed.next()?;
-        let mut incident = Incident {
+        let mut joint = JointFailure {
             size: 1,
             worst: (place, failures),
-            company: None,
+            most_of_others: None,
             judged: 0,
             is_in_streak: false,
         };
         for (place, _, failures) in failed {
-            incident.size += 1;
-            incident.company = incident.company.max(Some(failures.min(incident.worst.1)));
-            if failures > incident.worst.1 {
-                incident.worst = (place, failures);
+            joint.size += 1;
+            joint.most_of_others = joint.most_of_others.max(Some(failures.min(joint.worst.1)));
+            if failures > joint.worst.1 {
+                joint.worst = (place, failures);
             }
         }
         if cause.is_loss() {
-            incident.company = incident.company.max(self.company_of_loss(now, &incident));
-        } else if cause == ReturnCause::Timeout && incident.worst.1 == 1 {
+            joint.most_of_others = joint.most_of_others.max(self.others_in_loss(now, &joint));
+        } else if cause == ReturnCause::Timeout && joint.worst.1 == 1 {
             // Until more is known, the others have only waited behind the oldest.
-            incident.company = None;
+            joint.most_of_others = None;
         }
-        incident.is_in_streak = verdict::is_singled_out(incident.worst.1, incident.company);
-        Some(incident)
+        joint.is_in_streak = verdict::is_singled_out(joint.worst.1, joint.most_of_others);
+        Some(joint)
     }
 
     /// Returns the most failures of a message on another channel that may have the same process,
     /// and so may have caused this loss: one that was lost just now, or is being retried.
-    fn company_of_loss(&mut self, now: Timestamp, incident: &Incident) -> Option<u32> {
-        let (place, failures) = incident.worst;
+    fn others_in_loss(&mut self, now: Timestamp, joint: &JointFailure) -> Option<u32> {
+        let (place, failures) = joint.worst;
         let (since, slot) = self.delivery_of(place)?;
         let state = self.failures.get_or_insert_default();
         let earlier = state.latest_loss.filter(|loss| {
@@ -189,7 +189,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         // The pass over the deliveries is made only if it can change the count.
         if self.histories.is_none()
             || state.evidence.streak() > STREAK_MAX + self.slots.get(slot).failures.since_ack
-            || !verdict::is_singled_out(failures, incident.company.max(earlier))
+            || !verdict::is_singled_out(failures, joint.most_of_others.max(earlier))
         {
             return earlier;
         }
@@ -238,30 +238,30 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
-    /// Judges one requeue of an incident, and pauses the queue if that is called for. `is_delayed`
+    /// Judges one requeue of a joint failure, and pauses the queue if that is called for. `is_delayed`
     /// says that the message has a retry time of its own.
     pub(super) fn judge(
         &mut self,
         now: Timestamp,
         (place, cause): (TablePosition, ReturnCause),
         is_delayed: bool,
-        incident: &mut Incident,
+        joint: &mut JointFailure,
     ) -> Judgement {
         let requeue = self.describe_requeue(now, place, cause);
         if !verdict::is_failure(&self.rules, &requeue) {
             return Judgement::default();
         }
-        let (circumstances, mut record) = self.record_failure(now, place, requeue, incident);
+        let (circumstances, mut record) = self.record_failure(now, place, requeue, joint);
         let verdict = verdict::judge(&self.rules, &circumstances);
         record.is_counted = verdict.counts;
         let histories = self.histories.get_or_insert_default();
         histories.set_failure_record(place, record);
-        let wait = self.random_wait(place, &verdict, incident);
-        incident.judged += 1;
+        let wait = self.random_wait(place, &verdict, joint);
+        joint.judged += 1;
         let is_ordered = self.rules.single_active;
         let state = self.failures.get_or_insert_default();
         let clock = state.backoffs.clock(now);
-        state.backoffs.earn_retry();
+        state.backoffs.on_settlement();
         state.is_unsorted |= is_ordered;
         // A fixed delay would keep the messages of a crash together for ever.
         let is_spread = |kind| kind == BackoffKind::Together && circumstances.has_one_cause();
@@ -277,7 +277,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         Judgement {
             counts: verdict.counts,
             failures: record.failures,
-            suspects: if cause.is_loss() { incident.size } else { 0 },
+            suspects: if cause.is_loss() { joint.size } else { 0 },
             backoff,
         }
     }
@@ -288,18 +288,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         now: Timestamp,
         place: TablePosition,
         requeue: Requeue,
-        incident: &mut Incident,
+        joint: &mut JointFailure,
     ) -> (Circumstances, FailureRecord) {
         let delivery = self.delivery_of(place);
         let failures = self.failures_of(place).saturating_add(1);
-        let company = if verdict::is_exact(&self.rules, requeue.cause, incident.size) {
+        let most_of_others = if verdict::is_exact(&self.rules, requeue.cause, joint.size) {
             None
-        } else if place == incident.worst.0 {
-            incident.company
+        } else if place == joint.worst.0 {
+            joint.most_of_others
         } else {
-            Some(incident.worst.1)
+            Some(joint.worst.1)
         };
-        let is_singled_out = verdict::is_singled_out(failures, company);
+        let is_singled_out = verdict::is_singled_out(failures, most_of_others);
         let histories = self.histories.as_ref();
         let known = histories.and_then(|histories| histories.failure_record(place));
         let reason = histories.and_then(|histories| histories.get(place)?.reason.clone());
@@ -313,11 +313,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         let mut record = evidence.current_record(now, (since, place), known.copied());
         let is_witnessed = evidence.is_witnessed(&record, self.rules.single_active);
         // A message that has failed alone while others succeeded is no sign of an outage.
-        let is_sign = !(is_witnessed && record.lone_failures > 0);
-        let has_joined = is_sign
-            && (is_singled_out || !incident.is_in_streak)
+        let may_show_outage = !(is_witnessed && record.lone_failures > 0);
+        let has_joined = may_show_outage
+            && (is_singled_out || !joint.is_in_streak)
             && evidence.join_streak(now, &mut record);
-        incident.is_in_streak |= has_joined;
+        joint.is_in_streak |= has_joined;
         record.add_failure(failures, is_singled_out);
         evidence.on_failure(LatestFailure {
             at: now,
@@ -326,7 +326,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             reason,
         });
         let is_outage = evidence.is_outage();
-        let streak = if is_sign {
+        let streak = if may_show_outage {
             evidence.unanswered()
         } else {
             evidence.streak()
@@ -337,15 +337,15 @@ impl<C: ContentHandle> QueueMachine<C> {
             && consumer.is_some_and(|at| self.is_consumer_in_doubt(at, requeue.cause));
         let consumer_failures = consumer.map_or(0, |at| {
             let since_ack = &mut self.slots.get_mut(at).failures.since_ack;
-            let is_own = has_joined && failures == 1 && !requeue.cause.is_loss();
-            *since_ack = since_ack.saturating_add(is_own.into());
+            let is_first_failure = has_joined && failures == 1 && !requeue.cause.is_loss();
+            *since_ack = since_ack.saturating_add(is_first_failure.into());
             *since_ack
         });
         let circumstances = Circumstances {
             requeue,
-            incident_size: incident.size,
+            joint_size: joint.size,
             failures,
-            company,
+            most_of_others,
             streak,
             is_outage,
             is_witnessed,
@@ -355,8 +355,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         (circumstances, record)
     }
 
-    /// Returns whether many of the next messages have been requeued without a count, and not under
-    /// this leader's eyes. A failover may then have interrupted an outage.
+    /// Returns whether many of the next messages have been requeued without a count before
+    /// this leader took over. A failover may then have interrupted an outage.
     fn has_many_unblamed(&self) -> bool {
         let held = self.slots.iter().filter(|(_, slot)| !slot.is_reservation);
         let held = held.flat_map(|(_, slot)| self.unacked_slab.newest_first(&slot.unacked));
@@ -390,13 +390,13 @@ impl<C: ContentHandle> QueueMachine<C> {
             && self.slots.iter().any(|(_, other)| is_busy(other))
     }
 
-    /// Chooses a time below the verdict's bound. The messages of an incident get one part of that
+    /// Chooses a time below the verdict's bound. The messages of a joint failure get one part of that
     /// span each, in their order. The oldest is the likeliest cause, and gets the last part.
     fn random_wait(
         &self,
         place: TablePosition,
         verdict: &Verdict,
-        incident: &Incident,
+        joint: &JointFailure,
     ) -> Option<(Millis, BackoffKind)> {
         let (bound, kind) = verdict.backoff?;
         let (id, message) = self.table.id_at(place).zip(self.table.get(place))?;
@@ -404,8 +404,8 @@ impl<C: ContentHandle> QueueMachine<C> {
         let wait = match kind {
             BackoffKind::Alone => offset,
             BackoffKind::Together => {
-                let part = incident.judged.checked_sub(1).unwrap_or(incident.size - 1);
-                (u64::from(part) * bound.0 + offset) / u64::from(incident.size)
+                let part = joint.judged.checked_sub(1).unwrap_or(joint.size - 1);
+                (u64::from(part) * bound.0 + offset) / u64::from(joint.size)
             }
         };
         Some((Millis(wait + 1), kind))

@@ -2,7 +2,7 @@
 
 use super::effect::{Effect, Effects};
 use super::entry::{ChannelId, EntryId};
-use super::failures::{Incident, Judgement};
+use super::failures::{JointFailure, Judgement};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
@@ -17,8 +17,8 @@ use crate::time::{Millis, Timestamp};
 pub(super) enum Counting {
     /// Each counts by its cause alone. So do the deliveries that are lost with a node, in any queue.
     Plain,
-    /// The rule of the module `failures` judges them. There is no incident if none is a failure.
-    Judged(Option<Incident>),
+    /// The rule of the module `failures` judges them. There is no joint failure if none is a failure.
+    Judged(Option<JointFailure>),
 }
 
 impl<C: ContentHandle> QueueMachine<C> {
@@ -69,9 +69,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 counts: self.rules.counts_towards_limit(cause),
                 ..Judgement::default()
             },
-            Counting::Judged(Some(incident)) => {
-                self.judge(now, (place, cause), is_delayed, incident)
-            }
+            Counting::Judged(Some(joint)) => self.judge(now, (place, cause), is_delayed, joint),
             Counting::Judged(None) => Judgement::default(),
         };
         self.record_attempt(

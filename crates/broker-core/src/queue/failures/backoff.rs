@@ -11,9 +11,9 @@ use crate::time::{Millis, Timestamp};
 
 /// While other messages are ready, one in this many deliveries is the retry of a message that has
 /// failed alone.
-const SETTLES_PER_RETRY: u32 = 10;
-/// The most retries that can be saved up.
-const SAVED_RETRIES_MAX: u32 = 10;
+const SETTLES_PER_RETRY: i32 = 10;
+/// The most retries that earlier settlements allow in a row.
+const RETRIES_IN_A_ROW_MAX: i32 = 10;
 
 /// Why a message waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,10 +33,8 @@ pub(in crate::queue) struct Backoffs {
     /// Those of them that have a TTL, by its end.
     expiring: DelayQueue,
     amount: Amount,
-    /// The settlements that retries have yet to be paid with.
-    debt: u32,
-    /// The settlements that can pay for retries.
-    savings: u32,
+    /// The settlements so far, less `SETTLES_PER_RETRY` for each retry that took a ready message's turn.
+    spare_settlements: i32,
     stopped_at: Option<Timestamp>,
     /// For how long the clock has stood still, before `stopped_at`.
     behind: Millis,
@@ -92,34 +90,29 @@ impl Backoffs {
         free.or_else(|| self.together.first_due(clock)).or_else(|| {
             let due = self.alone.first_due(clock)?;
             if has_others {
-                if !self.can_pay() {
+                if !self.may_retry() {
                     return None;
                 }
-                self.debt += SETTLES_PER_RETRY;
-                let paid = self.debt.min(self.savings);
-                (self.debt, self.savings) = (self.debt - paid, self.savings - paid);
+                self.spare_settlements -= SETTLES_PER_RETRY;
             }
             Some(due)
         })
     }
 
-    fn can_pay(&self) -> bool {
-        self.debt == 0
+    fn may_retry(&self) -> bool {
+        self.spare_settlements >= 0
     }
 
     /// Counts a settlement towards the turn of a retry.
-    pub(super) fn earn_retry(&mut self) {
-        if self.debt > 0 {
-            self.debt -= 1;
-        } else {
-            self.savings = (self.savings + 1).min(SETTLES_PER_RETRY * SAVED_RETRIES_MAX);
-        }
+    pub(super) fn on_settlement(&mut self) {
+        let most = SETTLES_PER_RETRY * RETRIES_IN_A_ROW_MAX;
+        self.spare_settlements = (self.spare_settlements + 1).min(most);
     }
 
     /// Returns when the next wait ends. See `take_turn` for `has_others`.
     pub(super) fn next_turn(&self, has_others: bool) -> Option<Timestamp> {
         let alone = self.alone.next_due();
-        let alone = alone.filter(|_| !has_others || self.can_pay());
+        let alone = alone.filter(|_| !has_others || self.may_retry());
         self.real_time(alone.into_iter().chain(self.together.next_due()).min()?)
     }
 

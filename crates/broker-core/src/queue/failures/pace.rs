@@ -54,7 +54,7 @@ impl Pace {
         }
     }
 
-    pub(super) fn on_ack(&mut self) {
+    pub(super) fn on_progress(&mut self) {
         self.pauses = 0;
         self.ramp.take_if(|ramp| !ramp.is_ordered);
     }

@@ -56,11 +56,11 @@ impl Requeue {
 pub(super) struct Circumstances {
     pub(super) requeue: Requeue,
     /// How many deliveries have failed together.
-    pub(super) incident_size: u32,
+    pub(super) joint_size: u32,
     /// The failures of the message, including this one.
     pub(super) failures: u32,
     /// The most failures of another message that may have caused this one.
-    pub(super) company: Option<u32>,
+    pub(super) most_of_others: Option<u32>,
     /// The queue's streak, including this failure. For a message that may be the sign of an outage,
     /// all unanswered ones.
     pub(super) streak: u32,
@@ -74,7 +74,7 @@ pub(super) struct Circumstances {
 }
 
 impl Circumstances {
-    /// Returns whether the deliveries of the incident have surely failed for one of them. Separate
+    /// Returns whether the deliveries of the joint failure have surely failed for one of them. Separate
     /// nacks can also just happen to arrive together, but not again and again.
     pub(super) fn has_one_cause(&self) -> bool {
         let cause = self.requeue.cause;
@@ -108,8 +108,8 @@ pub(super) fn is_failure(rules: &QueueRules, requeue: &Requeue) -> bool {
 /// Decides whether a failure counts, and how long its message waits.
 pub(super) fn judge(rules: &QueueRules, failure: &Circumstances) -> Verdict {
     let cause = failure.requeue.cause;
-    let is_singled_out = is_singled_out(failure.failures, failure.company);
-    let is_exact = is_exact(rules, cause, failure.incident_size);
+    let is_singled_out = is_singled_out(failure.failures, failure.most_of_others);
+    let is_exact = is_exact(rules, cause, failure.joint_size);
     let do_others_work = if cause.is_loss() {
         // Some libraries reject their prefetched messages before they close.
         failure.streak.saturating_sub(failure.consumer_failures) <= STREAK_MAX
@@ -148,17 +148,17 @@ fn spread(failure: &Circumstances) -> Millis {
 }
 
 /// Returns whether a message has failed alone, or twice as often as any that failed with it.
-pub(super) fn is_singled_out(failures: u32, company: Option<u32>) -> bool {
-    company.is_none_or(|most| failures / 2 >= most)
+pub(super) fn is_singled_out(failures: u32, most_of_others: Option<u32>) -> bool {
+    most_of_others.is_none_or(|most| failures / 2 >= most)
 }
 
 /// Returns whether a client names a few messages under a limit that the user has set. It then
 /// expects each requeue to count, and to be delivered again at once.
-pub(super) fn is_exact(rules: &QueueRules, cause: ReturnCause, incident_size: u32) -> bool {
+pub(super) fn is_exact(rules: &QueueRules, cause: ReturnCause, joint_size: u32) -> bool {
     rules.is_delivery_limit_set
         && !cause.is_loss()
         && cause != ReturnCause::Timeout
-        && incident_size <= STREAK_MAX
+        && joint_size <= STREAK_MAX
 }
 
 /// Returns how long a single active consumer must be left with a few messages, so that the next
@@ -198,9 +198,9 @@ mod tests {
                 is_leaving: false,
                 uncounted: 0,
             },
-            incident_size: 1,
+            joint_size: 1,
             failures: 3,
-            company: None,
+            most_of_others: None,
             streak: 1,
             is_outage: false,
             is_witnessed: false,
@@ -227,8 +227,8 @@ mod tests {
             (|it| it.is_witnessed = true, "++++++", "++++++"),
             (|it| it.streak = 10, "--++++", "++++++"),
             (|it| it.streak = 11, "------", "------"),
-            (|it| it.company = Some(1), "--++++", "++++++"),
-            (|it| it.company = Some(2), "------", "------"),
+            (|it| it.most_of_others = Some(1), "--++++", "++++++"),
+            (|it| it.most_of_others = Some(2), "------", "------"),
             (|it| it.consumer_failures = 11, "----++", "----++"),
             (
                 |it| (it.streak, it.consumer_failures) = (50, 49),
@@ -292,7 +292,7 @@ mod tests {
         });
         assert_eq!(bounds, [0, 100, 200, 3_200, 5_000, 5_000]);
         let together = Circumstances {
-            company: Some(3),
+            most_of_others: Some(3),
             ..lone(ConnectionLost)
         };
         let spread = Some((Millis(8_000), BackoffKind::Together));
