@@ -3,7 +3,8 @@
 //!
 //! The tree has no positions, and serde reports a position only with an error. `locate` therefore
 //! parses the text again, fails deliberately at the path, and takes the position from that error.
-//! It runs only when a position has to be reported.
+//! It runs only when a position has to be reported. `serde_path_to_error` cannot replace it: most
+//! values are refused after parsing, when the layers of the configuration have been combined.
 
 mod expansion;
 mod merge;
@@ -207,46 +208,21 @@ impl<'de> DeserializeSeed<'de> for Seek<'_> {
     }
 }
 
-impl Seek<'_> {
-    /// Visits a scalar. Raises the deliberate error if the path ends here.
-    fn leaf<E: serde::de::Error>(&self) -> Result<(), E> {
-        if self.steps.is_empty() {
-            Err(E::custom(FOUND_MARKER))
-        } else {
-            Ok(())
-        }
-    }
-}
-
+/// Serde refuses every scalar with the text of `expecting`, which is the deliberate error if the
+/// path ends there. Any other error only ends the search.
 impl<'de> Visitor<'de> for Seek<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        f.write_str("anything")
+        f.write_str(match self.steps {
+            [] => FOUND_MARKER,
+            _ => "a mapping or a list",
+        })
     }
 
-    fn visit_bool<E: serde::de::Error>(self, _: bool) -> Result<(), E> {
-        self.leaf()
-    }
-
-    fn visit_i64<E: serde::de::Error>(self, _: i64) -> Result<(), E> {
-        self.leaf()
-    }
-
-    fn visit_u64<E: serde::de::Error>(self, _: u64) -> Result<(), E> {
-        self.leaf()
-    }
-
-    fn visit_f64<E: serde::de::Error>(self, _: f64) -> Result<(), E> {
-        self.leaf()
-    }
-
-    fn visit_str<E: serde::de::Error>(self, _: &str) -> Result<(), E> {
-        self.leaf()
-    }
-
-    fn visit_unit<E: serde::de::Error>(self) -> Result<(), E> {
-        self.leaf()
+    /// An empty document has no position.
+    fn visit_none<E: serde::de::Error>(self) -> Result<(), E> {
+        Ok(())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {

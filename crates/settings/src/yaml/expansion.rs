@@ -1,4 +1,6 @@
 //! Limits how far aliases expand a document. The expansion is counted before any of it is built.
+//!
+//! `serde_yaml` limits only how often aliases are followed, not the size of what they copy.
 
 use std::fmt;
 

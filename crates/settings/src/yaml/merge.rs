@@ -2,7 +2,7 @@
 //!
 //! A mapping's own keys win over merged ones, and of several merged mappings the first wins.
 //! `Value::apply_merge` is not used: it leaves `<<` behind when a merged mapping itself merges,
-//! and its errors have no path.
+//! it reorders the mapping, and its errors have no path.
 
 use serde_yaml::Value;
 
@@ -67,12 +67,12 @@ fn written_steps(value: &Value, steps: &[Step]) -> Option<Vec<Step>> {
     let Some((first, rest)) = steps.split_first() else {
         return Some(Vec::new());
     };
-    let own = match first {
+    let direct = match first {
         Step::Key(key) => value.get(key.as_str()),
         Step::Index(index) => value.get(*index),
     };
-    if let Some(own) = own {
-        return Some(push_parent(first.clone(), written_steps(own, rest)?));
+    if let Some(direct) = direct {
+        return Some(push_parent(first.clone(), written_steps(direct, rest)?));
     }
     let merged = match value.get(MERGE_KEY)? {
         Value::Sequence(sources) => sources.iter().enumerate().find_map(|(index, source)| {

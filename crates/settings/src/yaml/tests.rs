@@ -35,6 +35,19 @@ fn a_merged_key_is_located_where_it_is_written() {
 }
 
 #[test]
+fn every_kind_of_value_is_located_and_nothing_inside_a_scalar() {
+    let column = |text: &str, path: &str| {
+        locate(text, &KeyPath::dotted(path), LocateTarget::Value).map(|position| position.column)
+    };
+    for value in ["true", "-1", "1", "0.5", "text", "~", "[1]", "{x: 1}"] {
+        let text = format!("a: 1\nb: {value}\n");
+        assert_eq!(column(&text, "b"), Some(4), "{value}");
+        assert_eq!(column(&text, "b.c"), None, "{value}");
+    }
+    assert_eq!(locate("", &KeyPath::default(), LocateTarget::Value), None);
+}
+
+#[test]
 fn a_merge_key_needs_mappings_and_does_not_exist_in_json() {
     let why = refusal("a:\n  <<: 1\n");
     assert!(
