@@ -1,31 +1,33 @@
 //! The HTTP/1.1 client of the back ends, with limits on time, response size and connections.
 //!
 //! It follows no redirects and uses no proxy, so credentials go only to the configured server.
+//! The pool is that of `hyper-util`. `reqwest` and `ureq` cannot check a connection without a request.
 
+use std::error::Error;
 use std::fmt;
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::str::FromStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use broker_core::secrets::without_secrets;
-use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Method, Request, Response, Uri, header};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::{Method, Request, Uri, header};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use percent_encoding::percent_decode_str;
+use rustls::{ClientConfig, RootCertStore};
 use tls::{OutgoingTls, OutgoingTlsOptions, TlsError};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use tower::ServiceExt;
+use url::{Position, Url};
 
 /// The most concurrent requests of one client. Further ones wait, within their timeout.
 const REQUESTS_MAX: usize = 64;
 
-/// The most connections that are kept for later requests.
+/// The most connections to one server that are kept for later requests.
 const IDLE_CONNECTIONS_MAX: usize = 16;
 
 /// An idle connection is not reused after this time, because a firewall may have dropped it.
@@ -35,37 +37,25 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// It is displayed without them and without its query.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct HttpUrl {
-    server: Server,
-    /// The host and port as they were written.
-    authority: String,
-    path: String,
-    query: String,
+    url: Url,
     /// The value of the header `Authorization`.
     authorization: Option<String>,
-}
-
-#[derive(Clone, PartialEq, Eq)]
-struct Server {
-    is_https: bool,
-    /// A DNS name, or an IP address without brackets.
-    host: String,
-    port: u16,
 }
 
 impl HttpUrl {
     /// Returns whether the scheme is `https`.
     pub(super) fn is_https(&self) -> bool {
-        self.server.is_https
+        self.url.scheme() == "https"
     }
 
     /// Returns the URL with these parameters encoded and added to its query.
     pub(super) fn with_parameters(&self, parameters: &[(&str, &[u8])]) -> Self {
-        let mut url = self.clone();
-        if !url.query.is_empty() && !parameters.is_empty() {
-            url.query.push('&');
-        }
-        url.query.push_str(&form_encoded(parameters));
-        url
+        let added = form_encoded(parameters);
+        let query = format!("{}&{added}", self.url.query().unwrap_or_default());
+        let query = Some(query.trim_matches('&')).filter(|query| !query.is_empty());
+        let mut extended = self.clone();
+        extended.url.set_query(query);
+        extended
     }
 
     /// Returns whether the URL has a user name or a password.
@@ -81,12 +71,10 @@ impl HttpUrl {
         self
     }
 
-    fn target(&self) -> String {
-        if self.query.is_empty() {
-            self.path.clone()
-        } else {
-            format!("{}?{}", self.path, self.query)
-        }
+    /// Returns the URL without its login, up to the end of a part.
+    fn up_to(&self, end: Position) -> String {
+        let rest = &self.url[Position::BeforeHost..end];
+        format!("{}://{rest}", self.url.scheme())
     }
 }
 
@@ -94,51 +82,29 @@ impl FromStr for HttpUrl {
     type Err = HttpError;
 
     fn from_str(text: &str) -> Result<Self, HttpError> {
+        // `Url` alone would repair a text such as `http:host`, as browsers do.
         let uri: Uri = text.parse().map_err(|_| HttpError::InvalidUrl)?;
-        let (is_https, default_port) = match uri.scheme_str() {
-            Some("https") => (true, 443),
-            Some("http") => (false, 80),
-            _ => return Err(HttpError::InvalidUrl),
-        };
-        let authority = uri.authority().ok_or(HttpError::InvalidUrl)?;
-        let host = authority.host();
-        let (login, address) = match authority.as_str().rsplit_once('@') {
-            Some((login, address)) => (Some(login), address),
-            None => (None, authority.as_str()),
-        };
-        // This refuses a port that is out of range.
-        let port = match address.strip_prefix(host) {
-            Some("") => Some(default_port),
-            Some(rest) => rest.strip_prefix(':').and_then(|port| port.parse().ok()),
-            None => None,
-        };
-        let port = port.filter(|_| !host.is_empty());
-        let url = Self {
-            server: Server {
-                is_https,
-                host: host.trim_matches(['[', ']']).to_owned(),
-                port: port.ok_or(HttpError::InvalidUrl)?,
-            },
-            authority: address.to_owned(),
-            path: uri.path().to_owned(),
-            query: uri.query().unwrap_or_default().to_owned(),
+        let url = Url::parse(text).map_err(|_| HttpError::InvalidUrl)?;
+        if !matches!(uri.scheme_str(), Some("http" | "https")) {
+            return Err(HttpError::InvalidUrl);
+        }
+        let [user, password] = [url.username(), url.password().unwrap_or_default()]
+            .map(|part| percent_decode_str(part).collect::<Vec<u8>>());
+        let parsed = Self {
+            url,
             authorization: None,
         };
-        let Some(login) = login else {
-            return Ok(url);
-        };
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let decoded = |part: &str| percent_decode_str(part).collect::<Vec<u8>>();
-        Ok(url.with_login(&decoded(user), &decoded(password)))
+        if user.is_empty() && password.is_empty() {
+            return Ok(parsed);
+        }
+        Ok(parsed.with_login(&user, &password))
     }
 }
 
 impl fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_https() { "https" } else { "http" };
         // A password with an unescaped slash can be parsed as a port and a path.
-        let text = format!("{scheme}://{}{}", self.authority, self.path);
-        f.write_str(&without_secrets(&text))
+        f.write_str(&without_secrets(&self.up_to(Position::AfterPath)))
     }
 }
 
@@ -188,19 +154,18 @@ pub(super) enum HttpError {
     TooLarge(usize),
 }
 
-struct IdleConnection {
-    server: Server,
-    sender: SendRequest<String>,
-    since: Instant,
-}
+type Connector = HttpsConnector<HttpConnector>;
 
 /// Sends requests, and keeps connections open between them.
 pub(super) struct HttpClient {
     timeout: Duration,
     body_bytes_max: usize,
-    tls: Option<OutgoingTls>,
+    has_tls: bool,
     permits: Semaphore,
-    idle: Mutex<Vec<IdleConnection>>,
+    connector: Connector,
+    pooled: Client<Connector, String>,
+    /// Opens a connection for each request.
+    unpooled: Client<Connector, String>,
 }
 
 impl HttpClient {
@@ -216,12 +181,32 @@ impl HttpClient {
         body_bytes_max: usize,
         tls: Option<OutgoingTlsOptions>,
     ) -> Result<Self, TlsError> {
+        let config = match &tls {
+            Some(options) => OutgoingTls::load(options)?.config(),
+            None => ClientConfig::builder()
+                .with_root_certificates(RootCertStore::empty())
+                .with_no_client_auth()
+                .into(),
+        };
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        let connector = Connector::from((tcp, config));
+        let keeping = |connections: usize| -> Client<Connector, String> {
+            Client::builder(TokioExecutor::new())
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(IDLE_TIME_MAX)
+                .pool_max_idle_per_host(connections)
+                .build(connector.clone())
+        };
         Ok(Self {
             timeout,
             body_bytes_max,
-            tls: tls.as_ref().map(OutgoingTls::load).transpose()?,
+            has_tls: tls.is_some(),
             permits: Semaphore::new(REQUESTS_MAX),
-            idle: Mutex::default(),
+            pooled: keeping(IDLE_CONNECTIONS_MAX),
+            unpooled: keeping(0),
+            connector,
         })
     }
 
@@ -233,8 +218,8 @@ impl HttpClient {
         self.within_timeout(self.send(url, None)).await
     }
 
-    /// Sends a `POST` request with a URL-encoded form. It is sent again if a reused connection
-    /// turns out to be closed.
+    /// Sends a `POST` request with a URL-encoded form. It is sent once more if the connection
+    /// breaks before the response begins.
     ///
     /// # Errors
     /// There is no complete response within the limits.
@@ -252,8 +237,12 @@ impl HttpClient {
     /// # Errors
     /// The connection or the TLS handshake fails.
     pub(super) async fn check_connection(&self, url: &HttpUrl) -> Result<(), HttpError> {
-        let connected = self.within_timeout(self.connect(&url.server)).await;
-        connected.map(drop)
+        let connecting = self.connector.clone().oneshot(self.uri(url)?);
+        self.within_timeout(async move {
+            let connected = connecting.await.map(drop);
+            connected.map_err(|error| HttpError::Connect(cause(&*error)))
+        })
+        .await
     }
 
     async fn within_timeout<T>(
@@ -267,111 +256,68 @@ impl HttpClient {
     async fn send(&self, url: &HttpUrl, form: Option<&str>) -> Result<HttpResponse, HttpError> {
         // The semaphore is never closed, so this always holds a permit.
         let _permit = self.permits.acquire().await;
-        // The server may have closed an idle connection, so a failure on one is not final.
-        if let Some(mut sender) = self.take_idle(&url.server)
-            && let Ok(response) = exchange(&mut sender, request(url, form)?).await
-        {
-            return self.finish(url, sender, response).await;
-        }
-        let request = request(url, form)?;
-        let mut sender = self.connect(&url.server).await?;
-        let response = exchange(&mut sender, request).await.map_err(failed)?;
-        self.finish(url, sender, response).await
-    }
-
-    /// Reads the body, and keeps the connection for the next request.
-    async fn finish(
-        &self,
-        url: &HttpUrl,
-        sender: SendRequest<String>,
-        response: Response<Incoming>,
-    ) -> Result<HttpResponse, HttpError> {
+        let first = self.pooled.request(self.request(url, form)?);
+        let response = match first.await {
+            // The server may have closed an idle connection, so that failure is not final.
+            Err(error) if !error.is_connect() => {
+                let second = self.unpooled.request(self.request(url, form)?);
+                second.await
+            }
+            response => response,
+        };
+        let response = response.map_err(|error| {
+            if error.is_connect() {
+                HttpError::Connect(cause(&error))
+            } else {
+                HttpError::Request(cause(&error))
+            }
+        })?;
         let status = response.status().as_u16();
-        let (mut incoming, mut body) = (response.into_body(), Vec::new());
-        while let Some(frame) = poll_fn(|context| Pin::new(&mut incoming).poll_frame(context)).await
-        {
-            let data = frame.map_err(failed)?.into_data().unwrap_or_default();
-            if body.len() + data.len() > self.body_bytes_max {
-                return Err(HttpError::TooLarge(self.body_bytes_max));
+        let body = Limited::new(response.into_body(), self.body_bytes_max);
+        match body.collect().await {
+            Ok(body) => Ok(HttpResponse {
+                status,
+                body: body.to_bytes().to_vec(),
+            }),
+            Err(error) if error.is::<LengthLimitError>() => {
+                Err(HttpError::TooLarge(self.body_bytes_max))
             }
-            body.extend_from_slice(&data);
-        }
-        let mut idle = self.idle.lock();
-        if idle.len() < IDLE_CONNECTIONS_MAX {
-            idle.push(IdleConnection {
-                server: url.server.clone(),
-                sender,
-                since: Instant::now(),
-            });
-        }
-        Ok(HttpResponse { status, body })
-    }
-
-    fn take_idle(&self, server: &Server) -> Option<SendRequest<String>> {
-        let mut idle = self.idle.lock();
-        idle.retain(|kept| !kept.sender.is_closed() && kept.since.elapsed() < IDLE_TIME_MAX);
-        let newest = idle.iter().rposition(|kept| kept.server == *server)?;
-        Some(idle.remove(newest).sender)
-    }
-
-    async fn connect(&self, server: &Server) -> Result<SendRequest<String>, HttpError> {
-        let refused = |error: std::io::Error| HttpError::Connect(error.to_string());
-        let address = (server.host.as_str(), server.port);
-        let stream = TcpStream::connect(address).await.map_err(refused)?;
-        stream.set_nodelay(true).map_err(refused)?;
-        match (server.is_https, &self.tls) {
-            (false, _) => start_http(stream).await,
-            (true, Some(tls)) => {
-                let stream = tls.connect(stream, &server.host).await.map_err(refused)?;
-                start_http(stream).await
-            }
-            (true, None) => Err(HttpError::Connect("TLS is not configured".to_owned())),
+            Err(error) => Err(HttpError::Request(cause(&*error))),
         }
     }
-}
 
-/// Starts the task that drives a connection. It ends when the returned sender is dropped.
-async fn start_http(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<SendRequest<String>, HttpError> {
-    let (sender, connection) = http1::handshake::<_, String>(TokioIo::new(stream))
-        .await
-        .map_err(failed)?;
-    tokio::spawn(connection);
-    Ok(sender)
-}
-
-async fn exchange(
-    sender: &mut SendRequest<String>,
-    request: Request<String>,
-) -> hyper::Result<Response<Incoming>> {
-    sender.ready().await?;
-    sender.send_request(request).await
-}
-
-fn request(url: &HttpUrl, form: Option<&str>) -> Result<Request<String>, HttpError> {
-    let mut request = Request::builder()
-        .uri(url.target())
-        .header(header::HOST, url.authority.as_str())
-        .header(header::ACCEPT, "*/*")
-        .header(header::USER_AGENT, "SluiceMQ");
-    if let Some(authorization) = &url.authorization {
-        request = request.header(header::AUTHORIZATION, authorization.as_str());
+    fn uri(&self, url: &HttpUrl) -> Result<Uri, HttpError> {
+        if url.is_https() && !self.has_tls {
+            return Err(HttpError::Connect("TLS is not configured".to_owned()));
+        }
+        // Every part was parsed or encoded here, so only the length can be invalid.
+        let text = url.up_to(Position::AfterQuery);
+        text.parse().map_err(|_| HttpError::UrlTooLong)
     }
-    if form.is_some() {
-        request = request
-            .method(Method::POST)
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+
+    fn request(&self, url: &HttpUrl, form: Option<&str>) -> Result<Request<String>, HttpError> {
+        let mut request = Request::builder()
+            .uri(self.uri(url)?)
+            .header(header::ACCEPT, "*/*")
+            .header(header::USER_AGENT, "SluiceMQ");
+        if let Some(authorization) = &url.authorization {
+            request = request.header(header::AUTHORIZATION, authorization.as_str());
+        }
+        if form.is_some() {
+            request = request
+                .method(Method::POST)
+                .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        }
+        let request = request.body(form.unwrap_or_default().to_owned());
+        request.map_err(|error| HttpError::Request(error.to_string()))
     }
-    // Every part was parsed or encoded here, so only the length can be invalid.
-    let body = form.unwrap_or_default().to_owned();
-    request.body(body).map_err(|_| HttpError::UrlTooLong)
 }
 
-fn failed(error: hyper::Error) -> HttpError {
-    match std::error::Error::source(&error) {
-        Some(cause) => HttpError::Request(format!("{error}: {cause}")),
-        None => HttpError::Request(error.to_string()),
+/// Returns the text of the innermost error. The outer ones name only the step that failed.
+fn cause(error: &dyn Error) -> String {
+    match error.source() {
+        Some(source) => cause(source),
+        None => error.to_string(),
     }
 }
 
@@ -385,11 +331,10 @@ mod tests {
         let url: HttpUrl = "https://[::1]:8443/auth?realm=a".parse().expect("a URL");
         let url = url.with_parameters(&[("username", b"a&tags=admin #\xff")]);
         assert_eq!(
-            url.target(),
-            "/auth?realm=a&username=a%26tags%3Dadmin+%23%FF"
+            url.up_to(Position::AfterQuery),
+            "https://[::1]:8443/auth?realm=a&username=a%26tags%3Dadmin+%23%FF"
         );
         assert_eq!(url.to_string(), "https://[::1]:8443/auth");
-        assert_eq!((url.server.host.as_str(), url.server.port), ("::1", 8443));
     }
 
     #[tokio::test]
@@ -417,11 +362,26 @@ mod tests {
         assert!(!unescaped.to_string().contains("key"));
     }
 
+    #[tokio::test]
+    async fn each_limit_has_its_error() {
+        let address = mock_http::serve(|_| (200, "x".repeat(11))).await;
+        let client = HttpClient::new(Duration::from_secs(60), 10, None).expect("a client");
+        let url: HttpUrl = format!("http://{address}/").parse().expect("a URL");
+        assert_eq!(client.get(&url).await, Err(HttpError::TooLarge(10)));
+        let name = vec![b'a'; 70_000];
+        let long = url.with_parameters(&[("username", name.as_slice())]);
+        assert_eq!(client.get(&long).await, Err(HttpError::UrlTooLong));
+        let secure: HttpUrl = format!("https://{address}/").parse().expect("a URL");
+        let refusal = HttpError::Connect("TLS is not configured".to_owned());
+        assert_eq!(client.check_connection(&secure).await, Err(refusal));
+    }
+
     #[test]
     fn only_absolute_urls_are_accepted() {
         for text in [
             "",
             "/auth",
+            "http:localhost",
             "ftp://localhost/",
             "http://user:sec/ret@localhost/",
             "http://user:secret@/",

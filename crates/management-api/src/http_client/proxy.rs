@@ -1,6 +1,7 @@
 //! Chooses the proxy for the API's URL from the environment.
+//!
+//! ureq reads the variables. It neither exempts loopback addresses nor tunnels plain HTTP by itself.
 
-use std::env;
 use std::net::IpAddr;
 
 use ureq::http::Uri;
@@ -9,11 +10,8 @@ use ureq::{Proxy, ProxyProtocol};
 /// Returns the proxy that the environment names, unless `url` must be reached directly.
 pub(super) fn from_env(url: &Uri) -> Option<Proxy> {
     let proxy = Proxy::try_from_env()?;
-    let no_proxy = env::var("NO_PROXY").or_else(|_| env::var("no_proxy"));
     // A proxy cannot reach this machine's loopback interface, and must not see its passwords.
-    let is_direct = is_loopback_url(url)
-        || proxy.is_no_proxy(url)
-        || has_listed_prefix(url, &no_proxy.unwrap_or_default());
+    let is_direct = is_loopback_url(url) || proxy.is_no_proxy(url);
     (!is_direct).then(|| tunnelling(&proxy).unwrap_or(proxy))
 }
 
@@ -33,14 +31,6 @@ fn tunnelling(proxy: &Proxy) -> Option<Proxy> {
         builder = builder.password(password);
     }
     builder.force_tunnel(true).build().ok()
-}
-
-/// Returns whether the host begins with an entry that ends in a dot, such as `192.168.`. ureq takes
-/// such an entry for a whole name.
-fn has_listed_prefix(url: &Uri, no_proxy: &str) -> bool {
-    let host = url.host().unwrap_or_default().to_ascii_lowercase();
-    let mut entries = no_proxy.split(',').map(str::trim);
-    entries.any(|entry| entry.ends_with('.') && host.starts_with(&entry.to_ascii_lowercase()))
 }
 
 /// Returns whether the URL names a loopback address, or the unspecified address, which also reaches
@@ -77,12 +67,5 @@ mod tests {
         for host in ["192.0.2.1", "localhost.example", "notlocalhost"] {
             assert!(!is_local(host), "{host}");
         }
-    }
-
-    #[test]
-    fn an_entry_that_ends_in_a_dot_is_a_prefix() {
-        let url = "http://192.168.1.5:15672".parse().unwrap();
-        assert!(has_listed_prefix(&url, "example.com, 192.168."));
-        assert!(!has_listed_prefix(&url, "192.16,10.,"));
     }
 }

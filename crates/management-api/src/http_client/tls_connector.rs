@@ -1,5 +1,5 @@
 //! TLS for the HTTP client with our own rustls configuration. ureq's connector does not accept a
-//! certificate verifier.
+//! certificate verifier. `reqwest` does, but cannot tunnel plain HTTP through a proxy.
 
 use std::fmt;
 use std::io::{Read, Write};
