@@ -1,4 +1,7 @@
 //! Parses broker URIs: `amqp://user:password@host:port/vhost?key=value`, and `amqps:` for TLS.
+//!
+//! The crate `url` would change the meaning of stored URIs: it drops a vhost named `..` and an empty
+//! password, and ends a password at `#`.
 
 use std::fmt;
 use std::str::FromStr;

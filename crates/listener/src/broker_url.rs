@@ -38,17 +38,8 @@ impl BrokerUrl {
         if keys.any(|key| !QUERY_KEYS.contains(&key)) {
             return Err(format!("the query may only set {}", QUERY_KEYS.join(", ")));
         }
-        // lapin replaces an IPv6 address with `localhost`.
-        let authority = rest.split(['/', '?']).next().unwrap_or(rest);
-        let host = authority.rsplit('@').next().unwrap_or(authority);
-        if let Some((address, _)) = host.strip_prefix('[').and_then(|host| host.split_once(']')) {
-            address.clone_into(&mut uri.authority.host);
-        }
         if uri.vhost.is_empty() {
             uri.vhost = "/".into();
-        }
-        if uri.vhost.len() > 255 {
-            return Err("the virtual host is longer than 255 bytes".into());
         }
         Ok(uri)
     }
@@ -105,6 +96,13 @@ mod tests {
         }
         let url = BrokerUrl::from("amqp://a:secret@mq");
         assert_eq!(format!("{url:?}"), "BrokerUrl(a@mq:5672/)");
+    }
+
+    #[test]
+    fn a_virtual_host_has_at_most_255_bytes() {
+        let with_vhost = |bytes: usize| parse(&format!("amqp://mq/{}", "v".repeat(bytes)));
+        assert!(with_vhost(255).is_ok());
+        assert!(with_vhost(256).unwrap_err().contains("255 bytes"));
     }
 
     #[test]

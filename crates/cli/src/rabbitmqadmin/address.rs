@@ -1,4 +1,7 @@
 //! Builds the URL of the HTTP API from the settings of `rabbitmqadmin`.
+//!
+//! The crate `url` cannot split the base URI: it reads `http://mq:80` like `http://mq`, which means
+//! port 15672 here.
 
 use crate::failure::{Failure, Result};
 

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use management_api::encoded;
 use percent_encoding::percent_decode_str;
 use settings::secrets::uri_address;
+use url::{Position, Url};
 
 use crate::failure::{Failure, Result};
 
@@ -43,33 +44,23 @@ impl Address {
             })
     }
 
-    fn split(url: &str) -> Option<(Self, UserInfo)> {
-        let (scheme, rest) = url.split_once("://")?;
-        let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    fn split(text: &str) -> Option<(Self, UserInfo)> {
+        let url = Url::parse(text).ok()?;
         // This would be the end of a password that contains a delimiter.
-        if path.contains('@') || query.contains('@') {
+        if url[Position::BeforePath..].contains(['@', '#']) {
             return None;
         }
-        let (user_info, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let (host, port) = match host.rsplit_once(':') {
-            Some((host, port)) if !port.ends_with(']') => (host, Some(port.parse().ok()?)),
-            _ => (host, None),
-        };
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let (user, password) = match user_info.split_once(':') {
-            Some((user, password)) => (user, Some(decoded(password))),
-            None => (user_info, None),
-        };
-        let user = (!user.is_empty()).then(|| decoded(user));
+        let user = (!url.username().is_empty()).then(|| decoded(url.username()));
+        let password = url.password().map(decoded);
         let address = Self {
-            scheme: scheme.to_ascii_lowercase(),
-            host: host.to_owned(),
-            port,
-            path: path.trim_end_matches('/').to_owned(),
-            query: query.to_owned(),
+            scheme: url.scheme().to_owned(),
+            host: url.host_str()?.to_owned(),
+            port: url.port(),
+            path: url.path().trim_end_matches('/').to_owned(),
+            query: url[Position::AfterPath..].to_owned(),
         };
-        (!host.is_empty()).then_some((address, UserInfo { user, password }))
+        Some((address, UserInfo { user, password }))
     }
 
     /// Returns the host without the brackets of an IPv6 address.
@@ -135,6 +126,7 @@ mod tests {
             "amqp://u:secret@mq",
             "u:secret@mq",
             "http://u:12/secret@mq",
+            "http://u:12#secret@mq",
             "http://u:secret@",
             "http://u:secret@mq:x",
         ] {
