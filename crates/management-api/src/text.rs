@@ -14,17 +14,7 @@ pub fn counted(count: impl Display, noun: &str) -> String {
 
 /// Formats a size in the largest binary unit that fits.
 pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut scaled = count as f64;
-    let mut unit = 0;
-    while scaled >= 1024.0 && unit + 1 < UNITS.len() {
-        scaled /= 1024.0;
-        unit += 1;
-    }
-    match unit {
-        0 => format!("{count} B"),
-        _ => format!("{scaled:.1} {}", UNITS[unit]),
-    }
+    bytesize::ByteSize(count).display().iec().to_string()
 }
 
 /// Formats the used bytes with the limit and the percentage.
@@ -36,7 +26,7 @@ pub fn usage(usage: &Usage) -> String {
     }
 }
 
-/// Formats a duration in its two largest units.
+/// Formats a duration in its two largest units. `humantime` would print all of them.
 pub fn duration_ms(ms: u64) -> String {
     let seconds = ms / 1000;
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);

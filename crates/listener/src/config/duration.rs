@@ -1,4 +1,6 @@
 //! Durations in YAML: a whole number and a unit.
+//!
+//! `humantime` would read the typo `10M` as ten months.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! A number of bytes with an optional unit: `64MiB`, `100MB`, `1.5GiB`, `4096`.
+//!
+//! `bytesize` computes the value. The unit is checked here, because it would read `100Mb` as bytes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,9 +26,6 @@ const UNITS: [(&str, u64); 8] = [
     ("KiB", 1 << 10),
     ("kB", 1_000),
 ];
-
-/// The most digits after the decimal point. No realistic size needs more.
-const FRACTION_DIGITS_MAX: usize = 9;
 
 impl ByteSize {
     pub(crate) const EXPECTED: &'static str =
@@ -57,59 +56,37 @@ impl FromStr for ByteSize {
             .find(|c: char| !c.is_ascii_digit() && c != '.')
             .unwrap_or(text.len());
         let (number, unit) = text.split_at(split);
-        let scale = unit_scale(unit.trim_start()).map_err(|hint| match hint {
-            Some(hint) => invalid().hint(hint),
-            None => invalid(),
-        })?;
-        if scale == 1 && number.contains('.') {
-            return Err(invalid());
-        }
-        scaled(number, scale).map(Self).ok_or_else(invalid)
+        let bytes: Option<u64> = match unit.trim_start() {
+            "" | "B" => number.parse().ok(),
+            _ if number.starts_with('.') || number.ends_with('.') => None,
+            unit if unit == "KB" || UNITS.iter().any(|(name, _)| *name == unit) => {
+                let size = format!("{number}{unit}").parse::<bytesize::ByteSize>().ok();
+                // A size that is too large becomes the largest.
+                size.map(|size| size.as_u64())
+                    .filter(|bytes| *bytes < u64::MAX)
+            }
+            _ => None,
+        };
+        bytes
+            .map(Self)
+            .ok_or_else(|| match unit_hint(unit.trim_start()) {
+                Some(hint) => invalid().hint(hint),
+                None => invalid(),
+            })
     }
 }
 
-fn unit_scale(unit: &str) -> Result<u64, Option<String>> {
-    if unit.is_empty() || unit == "B" {
-        return Ok(1);
-    }
-    if let Some((_, scale)) = UNITS.iter().find(|(name, _)| *name == unit) {
-        return Ok(*scale);
-    }
-    if unit == "KB" {
-        return Ok(1_000);
-    }
-    Err(match unit {
+fn unit_hint(unit: &str) -> Option<String> {
+    match unit {
         "K" | "k" => Some("use kB (1000) or KiB (1024)".to_owned()),
         "M" | "G" | "T" => Some(format!(
             "use {unit}B (powers of 1000) or {unit}iB (powers of 1024)"
         )),
         _ => UNITS
             .iter()
-            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
+            .find(|(name, _)| *name != unit && name.eq_ignore_ascii_case(unit))
             .map(|(name, _)| format!("write the unit as {name}")),
-    })
-}
-
-/// Returns `number` × `scale`, truncated to whole bytes; `None` if `number` is invalid or the
-/// result is too large.
-fn scaled(number: &str, scale: u64) -> Option<u64> {
-    let (whole, fraction) = match number.split_once('.') {
-        Some((_, "")) => return None,
-        Some(parts) => parts,
-        None => (number, ""),
-    };
-    if fraction.len() > FRACTION_DIGITS_MAX {
-        return None;
     }
-    let whole: u128 = whole.parse().ok()?;
-    let parts: u128 = if fraction.is_empty() {
-        0
-    } else {
-        fraction.parse().ok()?
-    };
-    let whole_bytes = whole.checked_mul(u128::from(scale))?;
-    let part_bytes = parts * u128::from(scale) / 10u128.pow(fraction.len() as u32);
-    u64::try_from(whole_bytes.checked_add(part_bytes)?).ok()
 }
 
 impl fmt::Display for ByteSize {

@@ -1,4 +1,7 @@
 //! A duration with a unit: `30m`, `500ms`, `1h30m`.
+//!
+//! `humantime` reads the typo `30M` as 30 months, and can panic on a huge number. Guarding against
+//! both takes as much code as parsing.
 
 use std::fmt;
 use std::str::FromStr;
