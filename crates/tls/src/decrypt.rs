@@ -1,4 +1,7 @@
 //! Decrypts private keys: PKCS#8 (RFC 8018) and OpenSSL's traditional PEM encryption.
+//!
+//! The crate `pkcs8` decrypts neither PBES1 nor traditional PEM, so only `pbes2` and `hmac` could go.
+//! It would refuse salts of more than 32 bytes, and add a second implementation of AES and SHA-1.
 
 use std::num::NonZeroU32;
 

@@ -1,7 +1,8 @@
 //! Reads a file and splits it into PEM sections.
 //!
 //! The parser of rustls fails on a whole file if one section has the headers of an encrypted key,
-//! so the sections are separated here and decoded one by one.
+//! and the crate `pem` skips a last section that is cut off. The sections are therefore separated
+//! here and decoded one by one.
 
 use std::fs::File;
 use std::io::Read;
