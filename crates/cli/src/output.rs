@@ -2,7 +2,6 @@
 //!
 //! The input is the API's JSON, so a column can show any field, selected by its dotted path.
 
-mod borders;
 pub(crate) mod csv;
 mod table;
 
@@ -13,9 +12,8 @@ use serde_json::{Map, Value};
 use crate::escape;
 use crate::failure::{EX_SOFTWARE, Failure, Result};
 
-pub(crate) use borders::TableStyle;
 pub(crate) use management_api::text::{bytes, duration_ms};
-pub(crate) use table::Table;
+pub(crate) use table::{Table, TableStyle};
 
 use self::csv::Quoting;
 

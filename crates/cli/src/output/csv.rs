@@ -1,4 +1,6 @@
 //! CSV cells (RFC 4180) that a spreadsheet does not evaluate.
+//!
+//! The crate `csv` has no guard against formulas, and does not quote a cell for a semicolon or a tab.
 
 use serde_json::Value;
 

@@ -3,11 +3,23 @@
 
 use std::fmt;
 
-use unicode_width::UnicodeWidthStr;
+use tabled::builder::Builder;
+use tabled::settings::object::Columns;
+use tabled::settings::{Alignment, Padding, Style};
 
 use crate::escape;
 
-use super::borders::{Line, TableStyle};
+/// The styles of `rabbitmqadmin --table-style`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum TableStyle {
+    Modern,
+    Borderless,
+    Ascii,
+    Dots,
+    Psql,
+    Markdown,
+    Sharp,
+}
 
 /// A table that is built row by row.
 #[derive(Debug)]
@@ -18,7 +30,7 @@ pub(crate) struct Table {
 }
 
 /// The spacing between columns.
-const GAP: &str = "  ";
+const GAP: usize = 2;
 
 impl Table {
     pub(crate) fn new(headers: impl IntoIterator<Item = impl Into<String>>) -> Self {
@@ -42,85 +54,48 @@ impl Table {
     pub(crate) fn push(&mut self, cells: impl IntoIterator<Item = impl Into<String>>) {
         let one_line = |cell: String| escape::line(&cell);
         let cells = cells.into_iter().map(Into::into).map(one_line);
-        self.rows.push(cells.collect());
+        self.rows.push(cells.take(self.columns).collect());
     }
 
     /// Returns the table with the borders of a style.
     pub(crate) fn styled(&self, style: TableStyle) -> String {
-        let Some(borders) = style.borders() else {
-            return self.to_string();
+        let mut grid = self.grid();
+        match style {
+            TableStyle::Borderless => return self.to_string(),
+            TableStyle::Modern => grid.with(Style::modern()),
+            TableStyle::Ascii => grid.with(Style::ascii()),
+            TableStyle::Dots => grid.with(Style::dots()),
+            TableStyle::Psql => grid.with(Style::psql()),
+            TableStyle::Markdown => grid.with(Style::markdown()),
+            TableStyle::Sharp => grid.with(Style::sharp()),
         };
-        let widths = self.widths();
-        let draw = |[left, fill, separator, right]: Line, row: &[String]| {
-            let cells = widths.iter().enumerate().map(|(column, width)| {
-                let cell = Self::cell(row, column);
-                let padding = fill.repeat(width - cell.width() + 1);
-                format!("{fill}{cell}{padding}")
-            });
-            let cells = cells.collect::<Vec<_>>().join(separator);
-            format!("{left}{cells}{right}\n")
-        };
-        let rule = |line: Option<Line>| line.map(|line| draw(line, &[])).unwrap_or_default();
-        let mut text = rule(borders.top);
-        if let Some(headers) = &self.headers {
-            text.push_str(&draw(borders.row, headers));
-            text.push_str(&rule(Some(borders.below_header)));
-        }
-        let rows: Vec<String> = self.rows.iter().map(|row| draw(borders.row, row)).collect();
-        text.push_str(&rows.join(rule(borders.between_rows).as_str()));
-        text.push_str(&rule(borders.bottom));
-        text
+        format!("{grid}\n")
     }
 
-    fn widths(&self) -> Vec<usize> {
-        let width = |column: usize| {
-            let lines = self.headers.iter().chain(&self.rows);
-            let widths = lines.map(|row| Self::cell(row, column).width());
-            widths.max().unwrap_or_default()
-        };
-        (0..self.columns).map(width).collect()
-    }
-
-    fn cell(row: &[String], column: usize) -> &str {
-        row.get(column).map_or("", String::as_str)
+    fn grid(&self) -> tabled::Table {
+        let rows = self.headers.iter().chain(&self.rows);
+        rows.cloned().collect::<Builder>().build()
     }
 
     /// Returns whether a column holds only numbers and is therefore right-aligned. This never
     /// applies to a table without a header row.
     fn is_numeric(&self, column: usize) -> bool {
-        let mut seen = false;
-        for row in &self.rows {
-            let cell = Self::cell(row, column);
-            if cell.is_empty() {
-                continue;
-            }
-            if cell.parse::<f64>().is_err() {
-                return false;
-            }
-            seen = true;
-        }
-        seen && self.headers.is_some()
+        let cells = self.rows.iter().filter_map(|row| row.get(column));
+        let mut cells = cells.filter(|cell| !cell.is_empty()).peekable();
+        self.headers.is_some()
+            && cells.peek().is_some()
+            && cells.all(|cell| cell.parse::<f64>().is_ok())
     }
 }
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let widths = self.widths();
-        let numeric: Vec<bool> = (0..self.columns).map(|c| self.is_numeric(c)).collect();
-        for row in self.headers.iter().chain(&self.rows) {
-            let mut line = String::new();
-            for (column, (width, numeric)) in widths.iter().zip(&numeric).enumerate() {
-                let cell = Self::cell(row, column);
-                if column > 0 {
-                    line.push_str(GAP);
-                }
-                let blanks = " ".repeat(width - cell.width());
-                if *numeric {
-                    line.extend([blanks.as_str(), cell])
-                } else {
-                    line.extend([cell, blanks.as_str()])
-                }
-            }
+        let mut grid = self.grid();
+        grid.with(Style::empty()).with(Padding::new(0, GAP, 0, 0));
+        for column in (0..self.columns).filter(|column| self.is_numeric(*column)) {
+            grid.modify(Columns::one(column), Alignment::right());
+        }
+        for line in grid.to_string().lines() {
             writeln!(f, "{}", line.trim_end())?;
         }
         Ok(())
