@@ -1,6 +1,8 @@
 //! Detects changes to files from their metadata, without reading them.
 //!
 //! Symbolic links are followed, because Kubernetes updates a mounted directory by replacing a link.
+//! `notify::PollWatcher` compares neither inodes nor change times, so it would have to read every
+//! file at each poll to notice such a swap. It also reports a file that is still being written.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
