@@ -1,5 +1,8 @@
 //! Reads the limits and the usage of this process's control groups, in version 1 or 2. Systems
 //! without them have no such files, and so no limits.
+//!
+//! `sysinfo` does not read `memory.high`. `cgroups-rs` is made for managing groups, and cannot be built
+//! without a D-Bus client.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +11,7 @@ use std::sync::LazyLock;
 /// Version 1 shows a number near 2^63 for a group without a limit.
 const UNLIMITED_FROM: u64 = 1 << 62;
 
-static MEMORY_GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| own_groups("memory"));
+static MEMORY_GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| groups_of_process("memory"));
 
 /// The memory of a control group that has a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,14 +35,14 @@ pub fn group_memory_limit() -> Option<u64> {
 
 /// Returns how many threads and processes those groups may have.
 pub fn group_threads_limit() -> Option<u64> {
-    let groups = own_groups("pids");
+    let groups = groups_of_process("pids");
     groups
         .iter()
         .filter_map(|dir| number(dir, "pids.max"))
         .min()
 }
 
-fn own_groups(controller: &str) -> Vec<PathBuf> {
+fn groups_of_process(controller: &str) -> Vec<PathBuf> {
     let listed = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     directories(&listed, controller)
 }
@@ -75,8 +78,8 @@ fn stat_of(dir: &Path) -> String {
 
 fn limit_of(dir: &Path) -> Option<u64> {
     let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
-    let own = files.into_iter().filter_map(|file| number(dir, file));
-    let limits = own.chain(inherited_limit(dir));
+    let set_here = files.into_iter().filter_map(|file| number(dir, file));
+    let limits = set_here.chain(inherited_limit(dir));
     limits.filter(|bytes| *bytes < UNLIMITED_FROM).min()
 }
 
@@ -168,11 +171,11 @@ mod tests {
 
     #[test]
     fn version_1_has_the_limit_of_a_parent_that_is_not_visible() {
-        let limited = |own: &str, inherited: &str| {
+        let limited = |limit: &str, inherited: &str| {
             let stat = format!("hierarchical_memory_limit {inherited}\ntotal_rss 8\n");
             memory_with(&[
                 ("memory.stat", stat.as_str()),
-                ("memory.limit_in_bytes", own),
+                ("memory.limit_in_bytes", limit),
             ])
         };
         let none = "9223372036854771712";
@@ -184,12 +187,12 @@ mod tests {
     #[test]
     fn version_2_has_the_limit_of_a_visible_ancestor() {
         let root = tempfile::tempdir().unwrap();
-        let own = root.path().join("pod/container");
-        fs::create_dir_all(&own).unwrap();
-        fs::write(own.join("memory.max"), "max\n").unwrap();
+        let group = root.path().join("pod/container");
+        fs::create_dir_all(&group).unwrap();
+        fs::write(group.join("memory.max"), "max\n").unwrap();
         fs::write(root.path().join("pod/memory.max"), "300\n").unwrap();
         assert_eq!(
-            own.ancestors().take(3).filter_map(limit_of).min(),
+            group.ancestors().take(3).filter_map(limit_of).min(),
             Some(300)
         );
     }
