@@ -102,9 +102,9 @@ impl Config {
 
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let yaml = text::decode(bytes)?;
-        let config: Self = text::parse_yaml(yaml)?;
+        let config: Self = text::parse_yaml(&yaml)?;
         // A `BTreeMap` accepts a repeated key, and a `Value` does not.
-        text::parse_yaml::<serde_yaml::Value>(yaml)?;
+        text::parse_yaml::<serde_yaml::Value>(&yaml)?;
         config.validate()?;
         Ok(config)
     }

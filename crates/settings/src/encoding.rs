@@ -5,37 +5,16 @@
 /// Decodes a file as UTF-8, or as UTF-16 if it begins with a UTF-16 byte order mark.
 ///
 /// # Errors
-/// The bytes are not valid in that encoding. The message says what to do and, for UTF-8, names the
-/// line.
+/// The bytes are not valid in that encoding. The message names the line and says what to do.
 pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
-    match bytes.as_slice() {
-        [0xFF, 0xFE, text @ ..] => decode_utf16(text, u16::from_le_bytes),
-        [0xFE, 0xFF, text @ ..] => decode_utf16(text, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, ..] => decode_utf8(bytes.get(3..).unwrap_or_default().to_vec()),
-        _ => decode_utf8(bytes),
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(&bytes);
+    if has_errors && let Some((valid, _)) = text.split_once(char::REPLACEMENT_CHARACTER) {
+        let (line, name) = (valid.split('\n').count(), encoding.name());
+        return Err(format!(
+            "line {line} is not valid {name}; save the file as UTF-8"
+        ));
     }
-}
-
-fn decode_utf8(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = error.utf8_error().valid_up_to();
-        let before = error.as_bytes().get(..valid).unwrap_or_default();
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        format!("line {line} is not valid UTF-8; save the file as UTF-8")
-    })
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
-    match String::from_utf16(&units) {
-        Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err(
-            "the file has a UTF-16 byte order mark but is not valid UTF-16; save the file as \
-             UTF-8"
-                .into(),
-        ),
-    }
+    Ok(text.into_owned())
 }
 
 #[cfg(test)]

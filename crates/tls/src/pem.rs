@@ -59,9 +59,9 @@ impl Section {
 
 /// Returns the sections in file order. Text outside of them is ignored.
 pub(crate) fn sections(bytes: &[u8]) -> Vec<Section> {
-    let text = String::from_utf8_lossy(bytes);
+    let (text, _, _) = encoding_rs::UTF_8.decode(bytes);
     let mut sections: Vec<Section> = Vec::new();
-    for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']) {
+    for line in text.split(['\n', '\r']) {
         if let Some(label) = line.strip_prefix(BEGIN) {
             sections.push(Section {
                 label: label.trim_end_matches(['-', ' ']).to_owned(),

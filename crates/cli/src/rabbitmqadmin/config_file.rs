@@ -35,10 +35,10 @@ pub(super) fn read(path: Option<&str>, section: Option<&str>) -> Result<Settings
         .why(why)
         .next_step("correct the file, or name another one with --config FILE")
     };
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let file = File::open(&path);
-    match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
-        Ok(bytes) if bytes as u64 > FILE_BYTES_MAX => {
+    match file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        Ok(count) if count as u64 > FILE_BYTES_MAX => {
             return Err(unreadable("it is larger than the limit of 1 MiB".into()));
         }
         Ok(_) => {}
@@ -48,6 +48,7 @@ pub(super) fn read(path: Option<&str>, section: Option<&str>) -> Result<Settings
         }
         Err(error) => return Err(unreadable(error.to_string())),
     }
+    let text = settings::decode_text(bytes).map_err(unreadable)?;
     let mut sections = parse(&text).map_err(unreadable)?;
     let mut settings = Settings::default();
     let Some(entries) = sections.remove(section) else {
@@ -78,7 +79,6 @@ pub(super) fn read(path: Option<&str>, section: Option<&str>) -> Result<Settings
 }
 
 fn parse(text: &str) -> Result<Sections, String> {
-    let text = text.trim_start_matches('\u{feff}');
     toml::from_str::<Sections>(text).or_else(|error| {
         parse_unquoted(text).ok_or_else(|| {
             let offset = error.span().map_or(0, |span| span.start);

@@ -70,14 +70,17 @@ fn what_editors_add_to_a_file_changes_nothing() {
         let config = Config::from_yaml(&variant).unwrap();
         assert_eq!(config, expected, "{variant:?}");
     }
+    let marked = format!("\u{feff}{plain}");
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(Config::parse(&utf16).unwrap(), expected);
 }
 
 #[test]
 fn an_unreadable_file_is_refused_with_the_cause() {
     let too_large = "é".repeat(text::BYTES_MAX).into_bytes();
     let cases: [(&[u8], &str); 6] = [
-        (b"\xFF\xFEa\0", "UTF-16; save it as UTF-8"),
-        (b"\xFE\xFF\0a", "UTF-16; save it as UTF-8"),
+        (b"\xFF\xFEa", "line 1 is not valid UTF-16LE"),
+        (b"\xFE\xFF\0\na", "line 2 is not valid UTF-16BE"),
         (b"app: test\n# caf\xE9\n", "line 2 is not valid UTF-8"),
         (b"app: test\nlisteners:\n\torders: {}\n", "spaces, not tabs"),
         (b"\xEF\xBB\xBF", "app: must be a name"),

@@ -1,29 +1,24 @@
 //! The text of a configuration: its size, its encoding, and what editors add to it.
 
+use std::borrow::Cow;
+
 use serde::de::DeserializeOwned;
 
 pub(super) const BYTES_MAX: usize = 1 << 20;
 
-/// Returns the bytes as text, without the byte order mark that some editors write. The YAML parser
-/// would count the mark as indentation.
-pub(super) fn decode(bytes: &[u8]) -> Result<&str, String> {
+/// Decodes UTF-8, or the encoding that a byte order mark names. PowerShell's `>` writes UTF-16.
+pub(super) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
     if bytes.len() > BYTES_MAX {
         return Err("the configuration is larger than 1 MiB".into());
     }
-    // PowerShell's `>` writes UTF-16.
-    if matches!(bytes, [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..]) {
-        return Err("the file is encoded as UTF-16; save it as UTF-8".into());
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    if has_errors && let Some((valid, _)) = text.split_once(char::REPLACEMENT_CHARACTER) {
+        let (line, name) = (valid.split('\n').count(), encoding.name());
+        return Err(format!(
+            "line {line} is not valid {name}; save the file as UTF-8"
+        ));
     }
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(text.trim_start_matches('\u{feff}')),
-        Err(error) => {
-            let valid = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            let line = valid.split(|byte| *byte == b'\n').count();
-            Err(format!(
-                "line {line} is not valid UTF-8; save the file as UTF-8"
-            ))
-        }
-    }
+    Ok(text)
 }
 
 /// Parses YAML. An error in a line that is indented with a tab says so, which the parser does not.

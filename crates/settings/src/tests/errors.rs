@@ -396,8 +396,7 @@ fn a_file_that_is_not_text_is_reported() {
     let error = load(&dir.sources()).expect_err("no text");
     assert_eq!(
         without_directory(&dir, &error),
-        "broker.yaml: the file has a UTF-16 byte order mark but is not valid UTF-16; save the \
-         file as UTF-8"
+        "broker.yaml: line 1 is not valid UTF-16LE; save the file as UTF-8"
     );
 }
 
