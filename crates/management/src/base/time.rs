@@ -1,5 +1,7 @@
 //! The clocks of `platform::clock`, and timestamps in RabbitMQ's format. A time is broker time until it
 //! is put into a response.
+//!
+//! The formatting of `time` ends at the year 9999, which a token's expiry or a delay can exceed.
 
 use std::time::Duration;
 
