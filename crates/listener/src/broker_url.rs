@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lapin::uri::{AMQPScheme, AMQPUri};
+use amq_protocol::uri::{AMQPScheme, AMQPUri};
 use serde::Deserialize;
 
 /// A URL of the form `amqp://USER:PASSWORD@HOST:PORT/VHOST`. Its `Debug` form has no password.
