@@ -1,7 +1,8 @@
 //! Reads a file and splits it into PEM sections.
 //!
 //! The parser of rustls fails on a whole file if one section has the headers of an encrypted key,
-//! so the sections are separated here and decoded one by one.
+//! and the crate `pem` skips a last section that is cut off. The sections are therefore separated
+//! here and decoded one by one.
 
 use std::fs::File;
 use std::io::Read;
@@ -58,9 +59,9 @@ impl Section {
 
 /// Returns the sections in file order. Text outside of them is ignored.
 pub(crate) fn sections(bytes: &[u8]) -> Vec<Section> {
-    let text = String::from_utf8_lossy(bytes);
+    let (text, _, _) = encoding_rs::UTF_8.decode(bytes);
     let mut sections: Vec<Section> = Vec::new();
-    for line in text.trim_start_matches('\u{feff}').split(['\n', '\r']) {
+    for line in text.split(['\n', '\r']) {
         if let Some(label) = line.strip_prefix(BEGIN) {
             sections.push(Section {
                 label: label.trim_end_matches(['-', ' ']).to_owned(),
