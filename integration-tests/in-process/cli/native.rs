@@ -194,6 +194,8 @@ fn definitions_are_exported_compared_and_imported() {
     + queues / q
     - queues / other
     ");
+    let planned = server.run("definitions import all.yaml --dry-run");
+    assert_eq!(planned.ok(), "+ queues / q\n");
     server.run("definitions import all.yaml").ok();
     assert_eq!(server.run("list queues -o name").ok(), "other\nq\n");
 }

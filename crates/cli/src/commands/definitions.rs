@@ -66,7 +66,7 @@ impl Definitions {
             Self::Import {
                 file, accept_loss, ..
             } => import(context, file, accept_loss),
-            Self::Diff { file } => match diff(context, &read(file)?)? {
+            Self::Diff { file } => match diff(context, &read(file)?, |_| true)? {
                 0 => Ok(()),
                 differences => Err(Failure::new(
                     EX_DATAERR,
@@ -189,7 +189,8 @@ fn print_notes(report: &ImportReport) {
 /// Prints the differences, what the broker would skip, and the losses. Fails if it would refuse the file.
 fn dry_run(context: &CommandContext, file: &str) -> Result<()> {
     let definitions = read(file)?;
-    diff(context, &definitions)?;
+    // An import deletes nothing, so what only the broker has is no change.
+    diff(context, &definitions, |found| found.sign != '-')?;
     let path = path_below(context, "import-plan");
     let plan: ImportPlan = match context.client()?.post(&path, &definitions) {
         Ok(plan) => serde_json::from_value(plan)?,
@@ -270,13 +271,18 @@ pub(super) fn summarize_counts(definitions: &Value) -> String {
     }
 }
 
-/// Prints the differences between the broker and the file, and returns their number.
-fn diff(context: &CommandContext, in_file: &Value) -> Result<usize> {
+/// Prints those differences between the broker and the file that `is_shown` selects, and returns their number.
+fn diff(
+    context: &CommandContext,
+    in_file: &Value,
+    is_shown: fn(&Difference) -> bool,
+) -> Result<usize> {
     let mut on_broker = context.client()?.get(&path(context))?;
     if let Ok(caller) = context.client()?.get("/api/whoami") {
         comparison::omit_access_of_importer(&mut on_broker, in_file, &caller["name"]);
     }
     let mut differences = differences(&on_broker, &comparison::with_defaults(in_file), cell);
+    differences.retain(is_shown);
     // RabbitMQ cannot plan an import.
     let plan = (!differences.is_empty()).then(|| {
         context
