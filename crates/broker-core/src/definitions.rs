@@ -2,9 +2,9 @@
 //!
 //! The types mirror RabbitMQ's, including the names and the order of the fields.
 //! [`Definitions::of_cluster`] and [`Definitions::of_vhost`] export from the metadata.
-//! [`Definitions::plan_import`] and [`Definitions::plan_in`] return the changes of an import, which the
-//! caller applies while it updates an [`ImportProgress`]. Nothing here modifies the metadata, and
-//! the caller chooses the serialization format.
+//! [`Definitions::plan_import`] and [`Definitions::plan_in`] return the changes of an import. A
+//! [`Rehearsal`] finds those that have an effect, which the broker commits as one change. Nothing here
+//! modifies the broker's metadata, and the caller chooses the serialization format.
 //!
 //! What RabbitMQ has no field for goes into one whose name begins with `sluicemq_`, which it ignores.
 
@@ -12,6 +12,7 @@ mod authors;
 mod export;
 mod import;
 mod progress;
+mod rehearsal;
 mod report;
 mod unknown_fields;
 mod unsupported;
@@ -19,7 +20,8 @@ mod unsupported;
 use serde::{Deserialize, Serialize};
 
 pub use import::{ImportPlan, parse_default_queue_type, parse_tags};
-pub use progress::{ImportProgress, PendingChange};
+pub use progress::ImportProgress;
+pub use rehearsal::{Importer, Rehearsal};
 pub use report::{ImportError, ImportNote, ImportReport, ImportedObject};
 pub use unknown_fields::unknown_fields;
 

@@ -18,6 +18,7 @@
 mod apply;
 mod binding;
 mod change;
+mod change_size;
 mod control_exchange;
 mod default_dead_letters;
 mod epochs;
@@ -48,6 +49,7 @@ mod queue_checks;
 mod queues_by_name;
 mod reconfigure;
 mod record;
+mod redeclaration;
 mod resize;
 mod size_limits;
 mod snapshot;

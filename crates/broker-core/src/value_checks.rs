@@ -73,7 +73,7 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
         }
         C::SetVhostDefaults { definition, .. } => check_policy_value(definition, VHOST_DEFAULTS),
         C::SetPolicy { policy, .. } => check_policy(policy),
-        C::ApplyFiles(files) => files.changes.iter().try_for_each(check_change),
+        C::ApplyFiles(_) | C::Import { .. } => change.parts().iter().try_for_each(check_change),
         C::ReplaceFilePolicies { policies, defaults } => {
             for file in policies {
                 check_policy(&file.policy)?;
@@ -111,6 +111,9 @@ pub fn check_understood<M: Deref<Target = Metadata>>(
         MetadataChange::ApplyFiles(files) => {
             let mut parts = files.changes.iter();
             parts.try_for_each(|part| check_understood(part, metadata))
+        }
+        MetadataChange::Import { .. } => {
+            metadata().require_feature(Feature::SafeDefaults, "an import as one change")
         }
         _ => Ok(()),
     }

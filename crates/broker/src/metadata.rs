@@ -5,35 +5,70 @@
 //! [`MetadataStore::apply_entry`] applies it once it is durable, and its outcome is sent back to
 //! the caller that proposed it. In a cluster, `proposal` retries a change that was lost. Readers
 //! take a short lock and never hold it across an await.
+//!
+//! Publishers are readers, so no change may keep them out for long. A large one is applied to a copy,
+//! which then replaces the metadata, and a change that waits for a slow reader lets others pass.
 
 mod json;
+mod propagation;
 mod proposal;
 #[cfg(test)]
 mod replay_tests;
+mod upcoming;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use broker_core::audit::Actor;
-use broker_core::metadata::{Feature, Metadata, MetadataChange, MetadataOutcome, MetadataSnapshot};
+use broker_core::metadata::{
+    Feature, Metadata, MetadataChange, MetadataEvent, MetadataOutcome, MetadataSnapshot,
+};
 use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
-use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{oneshot, watch};
 
+use self::propagation::Propagation;
 use self::proposal::{AttemptEvent, MetadataProposer};
+use self::upcoming::UpcomingQueues;
 use crate::base::error::OpenError;
+use crate::base::offload;
 use crate::migrate::revision;
 
+pub(crate) use self::proposal::PROBE;
 pub use broker_core::metadata::FILE_REVISIONS_PREFIX;
+
+/// A change that passes over this many objects is applied to a copy of the metadata.
+const LARGE_CHANGE_OBJECTS: usize = 5_000;
+/// About the bytes of a logged change that take as long to decode as one queue takes to process.
+const LOGGED_BYTES_PER_OBJECT: u64 = 64;
+
+/// How long a change keeps new readers out while it waits for the earlier ones.
+const WRITE_WAIT: Duration = Duration::from_millis(20);
+/// How long it then lets them in.
+const WRITE_PAUSE: Duration = Duration::from_millis(2);
+/// After this many pauses it waits to the end, so that slow readers cannot put it off for ever.
+const WRITE_PAUSES_MAX: usize = 20;
 
 /// The log index at which a change was applied (0 if it was not applied), and its outcome.
 pub(crate) type ProposalResult = (u64, Result<MetadataOutcome, Refusal>);
 
 /// Sends the result of a change to the caller that proposed it.
-type ResultSender = oneshot::Sender<ProposalResult>;
+pub(crate) struct ResultSender {
+    sender: oneshot::Sender<ProposalResult>,
+    /// A share of `MetadataStore::pending_removals`, unless the change is a declaration.
+    _removal: Option<Arc<()>>,
+}
+
+impl ResultSender {
+    pub(crate) fn send(self, result: ProposalResult) {
+        // The caller may have stopped waiting.
+        let _ = self.sender.send(result);
+    }
+}
 
 /// What the audit trail needs to know about a change, apart from its outcome. It stays in the memory
 /// of the proposing node, so neither another node nor a replay records the change again.
@@ -78,6 +113,11 @@ pub(crate) struct MetadataStore {
     entry_bytes_max: AtomicU64,
     /// `None` on a standalone node.
     pub(crate) proposer: Option<Arc<MetadataProposer>>,
+    /// `None` on a standalone node.
+    propagation: Option<Propagation>,
+    /// Shared with each pending proposal of this node that may remove something.
+    pending_removals: Arc<()>,
+    pub(crate) upcoming: UpcomingQueues,
 }
 
 struct AppliedMetadata {
@@ -118,12 +158,21 @@ impl MetadataStore {
             staging: OnceLock::new(),
             entry_bytes_max: AtomicU64::new(u64::MAX),
             proposer: proposer_id.map(|node| Arc::new(MetadataProposer::new(node))),
+            propagation: proposer_id.map(|_| Propagation::new()),
+            pending_removals: Arc::default(),
+            upcoming: UpcomingQueues::new(),
         }
     }
 
     /// Sets the size from which the log would refuse an entry.
     pub(crate) fn limit_entries(&self, bytes_max: u64) {
         self.entry_bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    /// Returns the most bytes that the parts of a compound change should have together. The rest of the
+    /// entry is for the change around them, and for others that share it.
+    pub(crate) fn parts_bytes_max(&self) -> u64 {
+        self.entry_bytes_max.load(Ordering::Relaxed) / 8 * 7
     }
 
     /// Replaces the state with that of a checkpoint.
@@ -134,11 +183,17 @@ impl MetadataStore {
                 found: snapshot.format,
             });
         }
-        let mut state = self.state.write();
-        state.metadata = snapshot.metadata;
+        if let Some(propagation) = &self.propagation {
+            propagation.record_all(snapshot.applied);
+        }
+        let _whole = self.applying.lock();
+        let mut state = self.write();
+        let replaced = std::mem::replace(&mut state.metadata, snapshot.metadata);
         state.applied = snapshot.applied;
         self.version
             .store(state.metadata.version(), Ordering::Release);
+        drop(state);
+        drop(replaced);
         self.changes.send_modify(|count| *count += 1);
         Ok(())
     }
@@ -150,6 +205,37 @@ impl MetadataStore {
 
     pub(crate) fn read(&self) -> MappedRwLockReadGuard<'_, Metadata> {
         RwLockReadGuard::map(self.state.read(), |state| &state.metadata)
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, AppliedMetadata> {
+        for _ in 0..WRITE_PAUSES_MAX {
+            if let Some(state) = self.state.try_write_for(WRITE_WAIT) {
+                return state;
+            }
+            std::thread::sleep(WRITE_PAUSE);
+        }
+        self.state.write()
+    }
+
+    /// Returns the event of a declaration that would modify nothing, if no node can serve clients without
+    /// its object. The caller has checked that this node has missed no acknowledged change.
+    pub(crate) fn redeclaration(&self, change: &MetadataChange) -> Option<MetadataEvent> {
+        let may_remove = Arc::strong_count(&self.pending_removals) > 1;
+        let event = self.read().redeclaration(change)?;
+        // A client that has just left its temporary queue declares the exchange again before it binds the
+        // next one. That must follow the deletion of the queue, which takes the exchange with it.
+        let may_be_deleted = may_remove
+            && matches!(&event, MetadataEvent::ExchangeDeclared { record, .. } if record.auto_delete);
+        let propagation = self.propagation.as_ref();
+        let is_everywhere = propagation.is_none_or(|nodes| nodes.have_object_of(&event));
+        (is_everywhere && !may_be_deleted).then_some(event)
+    }
+
+    /// Records that no node can hold a lease without having applied the log up to `index`.
+    pub(crate) fn on_barrier_passed(&self, index: u64) {
+        if let Some(propagation) = &self.propagation {
+            propagation.reach(index);
+        }
     }
 
     /// Returns a number that changes whenever the metadata changes.
@@ -188,11 +274,20 @@ impl MetadataStore {
         is_up_to_date: impl FnOnce() -> bool,
     ) -> oneshot::Receiver<ProposalResult> {
         let (sender, receiver) = oneshot::channel();
+        let is_declaration = matches!(
+            change,
+            MetadataChange::DeclareQueue(_)
+                | MetadataChange::DeclareExchange { .. }
+                | MetadataChange::Bind { .. }
+        );
+        let sender = ResultSender {
+            sender,
+            _removal: (!is_declaration).then(|| Arc::clone(&self.pending_removals)),
+        };
         let checked = value_checks::check_change(change)
             .and_then(|()| value_checks::check_understood(change, &|| self.read()));
         if let Err(refusal) = checked {
-            // The receiver is still alive, so this cannot fail.
-            let _ = sender.send((0, Err(refusal)));
+            sender.send((0, Err(refusal)));
             return receiver;
         }
         let Some(staging) = self.staging.get() else {
@@ -202,9 +297,10 @@ impl MetadataStore {
         let revision =
             revision::for_change(change, || self.read().has_feature(Feature::SafeDefaults));
         let limit = self.entry_bytes_max.load(Ordering::Relaxed);
-        match json::write_change(change, author, revision) {
+        let write = || json::write_change(change, author, revision);
+        match offload::in_place(change.parts().len() as u64, write) {
             Ok(bytes) if bytes.len() as u64 + CHANGE_HEADER_BYTES_MAX > limit => {
-                let _ = sender.send((
+                sender.send((
                     0,
                     Err(Refusal::ChangeTooLarge {
                         bytes: bytes.len() as u64,
@@ -256,6 +352,19 @@ impl MetadataStore {
         &self,
         index: u64,
         payload: &[u8],
+        each: impl FnMut(&MetadataChange, Result<MetadataOutcome, Refusal>, Option<ChangeTicket>),
+    ) {
+        self.apply_entry_with(index, payload, |_| {}, each);
+    }
+
+    /// Like [`Self::apply_entry`], and first calls `register` with the events of each accepted change. If
+    /// that is applied to a copy, readers do not see it yet, so none of them routes to a queue that is
+    /// not registered.
+    pub(crate) fn apply_entry_with(
+        &self,
+        index: u64,
+        payload: &[u8],
+        register: impl Fn(&[MetadataEvent]),
         mut each: impl FnMut(&MetadataChange, Result<MetadataOutcome, Refusal>, Option<ChangeTicket>),
     ) {
         let _whole = self.applying.lock();
@@ -263,10 +372,18 @@ impl MetadataStore {
         while let Some((change_ticket, bytes, after)) = next_change(rest) {
             rest = after;
 
-            match json::read_change(bytes) {
+            let objects = bytes.len() as u64 / LOGGED_BYTES_PER_OBJECT;
+            match offload::in_place(objects, || json::read_change(bytes)) {
                 Ok(change) => {
-                    let outcome = self.apply_change(index, &change, bytes);
-                    each(&change, outcome, change_ticket);
+                    let copy_size = self.copy_size_for(&change);
+                    offload::in_place(copy_size.unwrap_or(0) as u64, || {
+                        let outcome = match copy_size {
+                            Some(_) => self.apply_to_copy(index, &change, bytes, &register),
+                            None => self.apply_in_place(index, &change, bytes, &register),
+                        };
+                        self.changes.send_modify(|count| *count += 1);
+                        each(&change, outcome, change_ticket);
+                    });
                 }
                 Err(error) => {
                     tracing::error!(index, %error, "failed to decode a metadata change");
@@ -286,22 +403,68 @@ impl MetadataStore {
         }
     }
 
-    fn apply_change(
+    /// Returns the objects of the copy that a change needs, or `None` if it is applied under the lock.
+    fn copy_size_for(&self, change: &MetadataChange) -> Option<usize> {
+        // Nobody waits for a replay that precedes the opening of the group.
+        self.staging.get()?;
+        let metadata = self.read();
+        let touched = metadata.objects_touched(change);
+        (change.is_compound() || touched >= LARGE_CHANGE_OBJECTS)
+            .then(|| touched.max(metadata.queue_count() + metadata.binding_count()))
+    }
+
+    fn apply_in_place(
         &self,
         index: u64,
         change: &MetadataChange,
         json: &[u8],
+        register: &dyn Fn(&[MetadataEvent]),
     ) -> Result<MetadataOutcome, Refusal> {
         let author = json::read_author(json, change);
-        let mut state = self.state.write();
+        let mut state = self.write();
         let outcome = revision::check(&state.metadata, change, json)
             .and_then(|()| state.metadata.apply_as(change, author.as_ref()));
+        if let (Some(propagation), Ok(outcome)) = (&self.propagation, &outcome) {
+            propagation.record(index, &outcome.events);
+        }
+        self.finish_change(state, index);
+        outcome.inspect(|outcome| register(&outcome.events))
+    }
+
+    /// Takes the write lock only to exchange two values. No other change can come in between, because the
+    /// caller holds `applying`.
+    fn apply_to_copy(
+        &self,
+        index: u64,
+        change: &MetadataChange,
+        json: &[u8],
+        register: &dyn Fn(&[MetadataEvent]),
+    ) -> Result<MetadataOutcome, Refusal> {
+        let author = json::read_author(json, change);
+        let before = self.read();
+        let first_new_queue = before.next_queue_id();
+        let applied = revision::check(&before, change, json)
+            .and_then(|()| before.apply_to_copy(change, author.as_ref()));
+        drop(before);
+        let (after, outcome) = applied.inspect_err(|_| self.finish_change(self.write(), index))?;
+        if let Some(propagation) = &self.propagation {
+            propagation.record(index, &outcome.events);
+        }
+        self.upcoming.set(first_new_queue, &outcome.events);
+        register(&outcome.events);
+        let mut state = self.write();
+        let replaced = std::mem::replace(&mut state.metadata, after);
+        self.finish_change(state, index);
+        self.upcoming.clear();
+        drop(replaced);
+        Ok(outcome)
+    }
+
+    /// Records that a change of the entry at `index` has been applied or refused, and releases the lock.
+    fn finish_change(&self, mut state: RwLockWriteGuard<'_, AppliedMetadata>, index: u64) {
         state.applied = state.applied.max(index);
         self.version
             .store(state.metadata.version(), Ordering::Release);
-        drop(state);
-        self.changes.send_modify(|count| *count += 1);
-        outcome
     }
 
     /// Returns whether the entry has already been applied, for example because the restored
@@ -423,5 +586,66 @@ mod tests {
         store.apply_entry(1, &entry, |_, outcome, _| failed.push(outcome.is_err()));
         assert_eq!(failed, [true]);
         assert_eq!(store.read().global_parameters().count(), 0);
+    }
+
+    fn declare_exchange(name: &str) -> MetadataChange {
+        MetadataChange::DeclareExchange {
+            vhost: "/".into(),
+            exchange: name.into(),
+            exchange_type: "direct".into(),
+            durable: true,
+            auto_delete: false,
+            internal: false,
+            arguments: Default::default(),
+        }
+    }
+
+    /// Returns the store of a cluster member that has applied the creation of `/` at index 1.
+    fn member_store() -> MetadataStore {
+        let store = MetadataStore::new(Metadata::with_all_features(), Some(1));
+        let put = MetadataChange::PutVhost {
+            vhost: "/".into(),
+            record: Default::default(),
+        };
+        store.apply_in_place(1, &put, b"{}", &|_| {}).unwrap();
+        store
+    }
+
+    #[test]
+    fn an_object_that_another_node_may_lack_is_redeclared_through_the_log() {
+        let (store, old, new) = (member_store(), declare_exchange("a"), declare_exchange("b"));
+        store.apply_in_place(2, &old, b"{}", &|_| {}).unwrap();
+        assert_eq!(store.redeclaration(&old), None);
+        store.on_barrier_passed(2);
+        store.apply_in_place(3, &new, b"{}", &|_| {}).unwrap();
+        assert!(store.redeclaration(&old).is_some());
+        assert_eq!(store.redeclaration(&new), None);
+
+        // A snapshot does not say when its objects were created.
+        let mut blob = Vec::new();
+        store.checkpoint(&mut blob).unwrap();
+        store.restore(&blob).unwrap();
+        assert_eq!(store.redeclaration(&old), None);
+        store.on_barrier_passed(3);
+        assert!(store.redeclaration(&new).is_some());
+    }
+
+    #[test]
+    fn readers_have_the_earlier_metadata_until_a_copy_is_complete() {
+        let store = member_store();
+        let before = store.read().exchange_count();
+        let import = MetadataChange::Import {
+            changes: vec![declare_exchange("a"), declare_exchange("b")],
+            author: None,
+        };
+        let seen = std::cell::Cell::new(None);
+        let register = |_: &[MetadataEvent]| {
+            let state = store.state.try_read();
+            seen.set(state.map(|state| state.metadata.exchange_count()));
+        };
+        store.apply_to_copy(2, &import, b"{}", &register).unwrap();
+        assert_eq!(seen.get(), Some(before));
+        assert_eq!(store.read().exchange_count(), before + 2);
+        assert_eq!(store.applied_index(), 2);
     }
 }

@@ -3,14 +3,14 @@
 //! Fields are chosen one by one, so nothing reaches a record merely because a change carries it.
 // rabbitmq: routing keys and headers of the event exchange
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{Action, Category};
 use crate::metadata::{
     Binding, Destination, Limits, Metadata, MetadataChange, MetadataEvent, QueueDeleteReason,
     QueueRecord,
 };
-use crate::names::{UserName, VhostName};
+use crate::names::{ExchangeName, UserName, VhostName};
 use crate::policy::{Policy, PolicyScope};
 use crate::policy_value::PolicyValue;
 
@@ -24,8 +24,9 @@ pub fn actions_of(
     metadata: &Metadata,
     kept_passwords: &[UserName],
 ) -> impl Iterator<Item = Action> {
+    let mut causes = Causes::of(change);
     events.iter().flat_map(move |event| {
-        let change = cause_of(event, change);
+        let change = causes.take(event).unwrap_or(change);
         if let Some(action) = of_topology(change, event) {
             return vec![action];
         }
@@ -49,25 +50,63 @@ pub fn actions_of(
     })
 }
 
-/// Returns the part of a change that has caused an event, if the event's record depends on it.
-fn cause_of<'a>(event: &MetadataEvent, change: &'a MetadataChange) -> &'a MetadataChange {
-    let is_cause = |part: &&MetadataChange| match (event, part) {
-        (MetadataEvent::UserPut { user, .. }, MetadataChange::PutUser { user: own, .. }) => {
-            user == own
+/// An object whose record depends on the change that has caused its event.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    User(UserName),
+    DeletedExchange(VhostName, ExchangeName),
+    /// Has the component and the name.
+    Parameter(VhostName, Box<str>, Box<str>),
+}
+
+/// The parts of a compound change that are about each subject, in order.
+struct Causes<'a>(BTreeMap<Subject, VecDeque<&'a MetadataChange>>);
+
+impl<'a> Causes<'a> {
+    fn of(change: &'a MetadataChange) -> Self {
+        use MetadataChange as C;
+        let mut causes: BTreeMap<Subject, VecDeque<&'a MetadataChange>> = BTreeMap::new();
+        for part in change.parts() {
+            let subject = match part {
+                C::PutUser { user, .. } => Subject::User(user.clone()),
+                C::DeleteExchange {
+                    vhost, exchange, ..
+                } => Subject::DeletedExchange(vhost.clone(), exchange.clone()),
+                C::SetParameter {
+                    component,
+                    vhost,
+                    name,
+                    ..
+                }
+                | C::SetParameterPaused {
+                    component,
+                    vhost,
+                    name,
+                    ..
+                } => Subject::Parameter(vhost.clone(), component.clone(), name.clone()),
+                _ => continue,
+            };
+            causes.entry(subject).or_default().push_back(part);
         }
-        (
-            MetadataEvent::ExchangeDeleted { record, .. },
-            MetadataChange::DeleteExchange {
-                vhost, exchange, ..
-            },
-        ) => (&record.vhost, &record.name) == (vhost, exchange),
-        _ => false,
-    };
-    match event {
-        MetadataEvent::UserPut { .. } | MetadataEvent::ExchangeDeleted { .. } => {
-            change.parts().iter().find(is_cause).unwrap_or(change)
-        }
-        _ => change,
+        Self(causes)
+    }
+
+    /// Returns the part that has caused an event. Call it for the events in their order.
+    fn take(&mut self, event: &MetadataEvent) -> Option<&'a MetadataChange> {
+        let subject = match event {
+            MetadataEvent::UserPut { user, .. } => Subject::User(user.clone()),
+            MetadataEvent::ExchangeDeleted { record, .. } => {
+                Subject::DeletedExchange(record.vhost.clone(), record.name.clone())
+            }
+            MetadataEvent::ParameterSet {
+                component,
+                vhost,
+                name,
+                ..
+            } => Subject::Parameter(vhost.clone(), component.clone(), name.clone()),
+            _ => return None,
+        };
+        self.0.get_mut(&subject)?.pop_front()
     }
 }
 
@@ -86,6 +125,7 @@ pub fn queue_policy_actions(
             | C::EndPolicy { .. }
             | C::ReplaceFilePolicies { .. }
             | C::ApplyFiles(_)
+            | C::Import { .. }
     ) {
         return Vec::new();
     }

@@ -8,7 +8,6 @@
 //! objects with it, but get nothing that a policymaker must not have: they set no pause, no tracing
 //! and no user of a queue, and keep to every limit.
 
-mod late_limits;
 mod pauses;
 mod queue_limits;
 mod vhosts;
@@ -375,9 +374,8 @@ impl<'a> ImportPlanner<'a> {
         Ok(())
     }
 
-    /// Limits and policies precede the queues that they apply to, unless they may limit existing ones.
-    /// Those follow the bindings, and defaults follow the policies. Other parameters come last,
-    /// because a shovel starts at once and would declare its queues with other settings.
+    /// Limits, policies and defaults precede the queues, which are placed by them. Other parameters come
+    /// last, so that a shovel finds its queues also if the import takes several batches.
     fn vhost_contents(&mut self, definitions: &Definitions) -> Result<()> {
         self.exchanges(definitions)?;
         for policy in definitions.policies.iter().flatten() {
@@ -397,7 +395,6 @@ impl<'a> ImportPlanner<'a> {
         for binding in definitions.bindings.iter().flatten() {
             self.binding(binding)?;
         }
-        self.postpone_limits();
         for parameter in late {
             let mut parameter = parameter.clone();
             if parameter.keeps_unroutable || definitions.may_be_of_release_0_2_0() {

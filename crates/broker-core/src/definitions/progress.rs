@@ -1,8 +1,7 @@
 //! Follows an import change by change: decides what is skipped, and builds the report.
 //!
-//! The caller first passes every change to [`ImportProgress::simulate`], so that an import that
-//! would be refused changes nothing. It then applies them to the broker, and calls
-//! [`ImportProgress::begin`] before each one and [`ImportProgress::finish`] after it.
+//! The caller passes every change to [`ImportProgress::simulate`], which applies it to a copy of the
+//! metadata.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +25,7 @@ pub struct ImportProgress {
 }
 
 /// A change that is being applied, with the value that its object had before.
-pub struct PendingChange<'a> {
+struct PendingChange<'a> {
     change: &'a MetadataChange,
     before: Option<ReplaceableValue>,
 }
@@ -45,7 +44,7 @@ impl ImportProgress {
     /// Returns the events, unless the change has left everything as it was.
     ///
     /// # Errors
-    /// Those of [`ImportProgress::finish`].
+    /// The change was refused, other than for a feature that is not supported.
     pub fn simulate(
         &mut self,
         change: &MetadataChange,
@@ -91,7 +90,7 @@ impl ImportProgress {
     }
 
     /// Returns `None` if the change must not be applied, because it binds a skipped queue.
-    pub fn begin<'a>(
+    fn begin<'a>(
         &mut self,
         change: &'a MetadataChange,
         metadata: &Metadata,
@@ -115,10 +114,7 @@ impl ImportProgress {
     }
 
     /// Records the result of applying a change. `metadata` is the state after it.
-    ///
-    /// # Errors
-    /// The change was refused, other than for a feature that is not supported.
-    pub fn finish(
+    fn finish(
         &mut self,
         pending: PendingChange<'_>,
         applied: Result<MetadataOutcome, Refusal>,
@@ -278,17 +274,25 @@ impl ReplaceableValue {
     }
 }
 
-/// Does what the broker does before a declaration of the default dead-letter queue. An ordinary
+/// Returns the change that must precede a declaration of the default dead-letter queue. An ordinary
 /// queue would count against the limits on queues.
+pub(super) fn default_queue_creation(
+    change: &MetadataChange,
+    metadata: &Metadata,
+) -> Option<MetadataChange> {
+    let MetadataChange::DeclareQueue(wanted) = change else {
+        return None;
+    };
+    let is_due = wanted.queue.as_str() == DEFAULT_DEAD_LETTER_QUEUE
+        && metadata.lacks_default_dead_letter_queue(&wanted.vhost);
+    is_due.then(|| MetadataChange::create_default_dead_letter_queue(wanted.vhost.clone()))
+}
+
 fn create_default_queue_first(
     change: &MetadataChange,
     metadata: &mut Metadata,
 ) -> Result<(), Refusal> {
-    if let MetadataChange::DeclareQueue(wanted) = change
-        && wanted.queue.as_str() == DEFAULT_DEAD_LETTER_QUEUE
-        && metadata.lacks_default_dead_letter_queue(&wanted.vhost)
-    {
-        let creation = MetadataChange::create_default_dead_letter_queue(wanted.vhost.clone());
+    if let Some(creation) = default_queue_creation(change, metadata) {
         metadata.apply(&creation)?;
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Tests of importing and exporting definitions in RabbitMQ's format.
 
 mod authors;
+mod batches;
 mod earlier_shovels;
 mod round_trip;
 

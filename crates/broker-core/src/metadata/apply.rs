@@ -6,7 +6,7 @@ use super::queue::QueueLimits;
 use super::reconfigure::ChangedPolicies;
 use super::{
     ClusterDefaults, DefaultQueueSettings, Metadata, MetadataChange, MetadataOutcome, Parameter,
-    UserRecord, binding, exchange, limits,
+    UserRecord, binding, exchange, keep_last_reconfigurations, limits,
 };
 use crate::names::UserName;
 use crate::refusal::Result;
@@ -25,6 +25,35 @@ impl Metadata {
     /// # Errors
     /// Those of [`Metadata::apply`].
     pub fn apply_as(
+        &mut self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<MetadataOutcome> {
+        if !change.is_compound() {
+            return self.apply_in_place(change, author);
+        }
+        let (after, outcome) = self.apply_to_copy(change, author)?;
+        *self = after;
+        Ok(outcome)
+    }
+
+    /// Like [`Metadata::apply_as`], but returns the result and leaves this value to its readers. The copy
+    /// is too slow for the usual requests of clients.
+    ///
+    /// # Errors
+    /// Those of [`Metadata::apply`].
+    pub fn apply_to_copy(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<(Self, MetadataOutcome)> {
+        let mut after = self.clone();
+        let outcome = after.apply_in_place(change, author)?;
+        Ok((after, outcome))
+    }
+
+    /// A compound change that is refused leaves its earlier parts applied.
+    fn apply_in_place(
         &mut self,
         change: &MetadataChange,
         author: Option<&UserName>,
@@ -105,7 +134,7 @@ impl Metadata {
             C::ReplaceFilePolicies { policies, defaults } => {
                 self.check_file_policies(policies, defaults)
             }
-            C::ApplyFiles(_) => self.clone().apply(change).map(drop),
+            C::ApplyFiles(_) | C::Import { .. } => self.apply_to_copy(change, None).map(drop),
             C::SetParameter {
                 component,
                 vhost,
@@ -208,8 +237,22 @@ impl Metadata {
         }
     }
 
+    /// Applies the parts of a compound change. Queues learn only of their final settings.
+    pub(super) fn apply_parts(
+        &mut self,
+        parts: &[MetadataChange],
+        author: Option<&UserName>,
+        events: &mut Vec<MetadataEvent>,
+    ) -> Result<()> {
+        for part in parts {
+            self.dispatch_change(part, author, events)?;
+        }
+        keep_last_reconfigurations(events);
+        Ok(())
+    }
+
     /// Passes a change to the function for its subject.
-    pub(super) fn dispatch_change(
+    fn dispatch_change(
         &mut self,
         change: &MetadataChange,
         author: Option<&UserName>,
@@ -246,6 +289,7 @@ impl Metadata {
             | C::SetGlobalParameter { .. }
             | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
             C::ApplyFiles(files) => self.apply_files(files, events),
+            C::Import { changes, author } => self.apply_parts(changes, author.as_ref(), events),
             C::DeclareExchange { .. }
             | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }

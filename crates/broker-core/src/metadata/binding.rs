@@ -101,6 +101,21 @@ impl Metadata {
         Ok(ends)
     }
 
+    /// Returns the binding that a bind request describes, if it exists and the request is valid.
+    pub(super) fn rebound(
+        &self,
+        vhost: &VhostName,
+        wanted: BindingRequest<'_>,
+        connection: Option<ConnectionId>,
+    ) -> Option<Arc<Binding>> {
+        let ends = self.check_bind(vhost, wanted, connection).ok()?;
+        let binding = wanted.binding();
+        let found = self.vhosts.get(vhost)?;
+        found
+            .find_binding(ends.source, ends.target, wanted.key, &binding.arguments)
+            .cloned()
+    }
+
     pub(super) fn bind(
         &mut self,
         vhost: &VhostName,

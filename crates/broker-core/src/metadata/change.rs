@@ -132,6 +132,13 @@ pub enum MetadataChange {
     },
     /// Applies several changes, or none of them.
     ApplyFiles(FileChanges),
+    /// Applies the changes of an import, or none of them. It needs `Feature::SafeDefaults`.
+    Import {
+        changes: Vec<MetadataChange>,
+        /// The user that new exchanges record.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        author: Option<UserName>,
+    },
 
     /// Sets a runtime parameter. A paused one stays paused.
     SetParameter {
@@ -335,12 +342,27 @@ pub enum MetadataChange {
 }
 
 impl MetadataChange {
-    /// Returns the changes that this one consists of: those of `ApplyFiles`, or else itself.
+    /// Returns the changes that this one consists of: those of a compound one, or else itself.
     pub fn parts(&self) -> &[MetadataChange] {
         match self {
             Self::ApplyFiles(files) => &files.changes,
+            Self::Import { changes, .. } => changes,
             other => std::slice::from_ref(other),
         }
+    }
+
+    /// Like [`MetadataChange::parts`], to modify them.
+    pub fn parts_mut(&mut self) -> &mut [MetadataChange] {
+        match self {
+            Self::ApplyFiles(files) => &mut files.changes,
+            Self::Import { changes, .. } => changes,
+            other => std::slice::from_mut(other),
+        }
+    }
+
+    /// Returns whether it consists of other changes, of which all or none are applied.
+    pub fn is_compound(&self) -> bool {
+        matches!(self, Self::ApplyFiles(_) | Self::Import { .. })
     }
 
     /// Returns the declaration of `DeclareQueue` or `ImportQueue`.

@@ -62,6 +62,14 @@ impl Epochs {
         self.unbound_exchanges.extend(keys);
     }
 
+    /// Returns whether a declaration would save this exchange from `DropUnboundExchanges`.
+    pub(super) fn is_unbound(&self, vhost: &VhostName, exchange: &ExchangeName) -> bool {
+        !self.unbound_exchanges.is_empty()
+            && self
+                .unbound_exchanges
+                .contains(&(vhost.clone(), exchange.clone()))
+    }
+
     pub(super) fn on_exchange_declared(&mut self, vhost: &VhostName, exchange: &ExchangeName) {
         if !self.unbound_exchanges.is_empty() {
             self.unbound_exchanges

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use amqp::{Table, Value};
+use rustc_hash::FxHashSet;
 
 use super::control_exchange::ControlExchange;
 use super::event::MetadataEvent;
@@ -287,11 +288,12 @@ impl Metadata {
 /// binding left.
 pub(super) fn emptied_sources(vhost: &Vhost, gone: &[Arc<Binding>]) -> Vec<ExchangeName> {
     let mut emptied: Vec<ExchangeName> = Vec::new();
+    let mut seen = FxHashSet::default();
     for binding in gone {
         let is_empty = vhost
             .exchange(binding.source.as_str())
             .is_some_and(|source| source.record().auto_delete && source.outgoing_count() == 0);
-        if is_empty && !emptied.contains(&binding.source) {
+        if is_empty && seen.insert(&binding.source) {
             emptied.push(binding.source.clone());
         }
     }

@@ -249,17 +249,24 @@ impl Metadata {
     }
 
     pub(crate) fn binding_by_id(&self, vhost: &VhostName, id: &BindingId) -> Option<Arc<Binding>> {
-        let mut bindings = self
-            .vhosts
-            .get(vhost)?
-            .bindings_to(&id.destination)
-            .into_iter();
-        bindings
-            .find(|own| own.source == id.source && *own.key == *id.key && BindingId::of(own) == *id)
+        let found = self.vhosts.get(vhost)?;
+        let source = found.exchange_slot(id.source.as_str())?;
+        let target = found.target(&id.destination)?;
+        let no_arguments = Table::new();
+        if *id.arguments == *PolicyValue::from(&no_arguments).to_string() {
+            let binding = found.find_binding(source, target, &id.key, &no_arguments);
+            return binding.cloned();
+        }
+        // The id does not say how wide the numbers of the arguments are, so it cannot be looked up.
+        let from_source = found.incoming(target).iter();
+        from_source
+            .filter(|incoming| incoming.source == source)
+            .map(|incoming| &incoming.binding)
+            .find(|binding| *binding.key == *id.key && BindingId::of(binding) == *id)
+            .cloned()
     }
 
-    /// Applies all changes or none. That takes a copy of the metadata, which is too slow for the
-    /// requests of clients, but files rarely change.
+    /// Applies the changes to a copy of the metadata, which the caller drops if one is refused.
     pub(super) fn apply_files(
         &mut self,
         wanted: &FileChanges,
@@ -271,34 +278,27 @@ impl Metadata {
         if is_void || wanted.sequence != self.files.sequence {
             return Ok(());
         }
-        let mut after = self.clone();
-        for change in &wanted.changes {
-            after.dispatch_change(change, None, events)?;
+        let is_absent = |object: &&FileObject| !self.has_object(object);
+        let absent = Vec::from_iter(wanted.created.iter().filter(is_absent));
+        self.apply_parts(&wanted.changes, None, events)?;
+        for object in absent {
+            if self.has_object(object) {
+                self.files.owners.insert(object.clone(), wanted.owner);
+            }
         }
-        let is_new = |object: &&FileObject| !self.has_object(object) && after.has_object(object);
-        let created = Vec::from_iter(wanted.created.iter().filter(is_new).cloned());
-        after
-            .files
-            .owners
-            .extend(created.into_iter().map(|object| (object, wanted.owner)));
         for object in &wanted.adopted {
-            if after.has_object(object) {
-                after
-                    .files
-                    .owners
-                    .entry(object.clone())
-                    .or_insert(wanted.owner);
+            if self.has_object(object) {
+                let owners = &mut self.files.owners;
+                owners.entry(object.clone()).or_insert(wanted.owner);
             }
         }
         if let Some(changes) = &wanted.set {
-            after.apply_set_changes(wanted.owner, changes);
+            self.apply_set_changes(wanted.owner, changes);
         }
         if !wanted.adopted.is_empty() || wanted.set.is_some() {
             events.push(MetadataEvent::ObjectsAdopted);
         }
-        after.files.sequence += 1;
-        *self = after;
-        keep_last_reconfigurations(events);
+        self.files.sequence += 1;
         Ok(())
     }
 

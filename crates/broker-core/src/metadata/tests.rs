@@ -3,3 +3,11 @@
 mod policy_cost;
 mod serialization;
 mod size_limits;
+mod topology_cost;
+
+use std::cell::Cell;
+
+thread_local! {
+    /// Counts the bindings that this thread has passed over at their destinations, to remove some.
+    pub(super) static BINDINGS_VISITED: Cell<usize> = const { Cell::new(0) };
+}

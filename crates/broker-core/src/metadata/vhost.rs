@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use amqp::Table;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::exchange_bindings::{Exchange, IncomingBinding};
 use super::queues_by_name::QueuesByName;
@@ -246,12 +246,13 @@ impl Vhost {
         let incoming = std::mem::take(&mut self.exchange_at_mut(slot).incoming);
         let mut gone = Vec::with_capacity(outgoing.len() + incoming.len());
         let mut shared_bytes = self.exchange_at(slot).shared_binding_bytes();
+        let mut targets = FxHashSet::default();
         for (binding, target) in outgoing {
             let bytes = binding.estimated_bytes() + std::mem::take(&mut shared_bytes);
             self.objects.remove(ObjectKind::Binding, bytes);
             // A binding of the exchange to itself is also in `incoming`, which was taken above.
-            if target != BindingTarget::Exchange(slot) {
-                self.remove_incoming(target, &binding);
+            if target != BindingTarget::Exchange(slot) && targets.insert(target) {
+                self.retain_incoming(target, |other| other.source != slot);
             }
             gone.push(binding);
         }
@@ -368,7 +369,7 @@ impl Vhost {
     ) {
         self.routing_version += 1;
         self.remove_outgoing(source, target, binding);
-        self.remove_incoming(target, binding);
+        self.retain_incoming(target, |other| !Arc::ptr_eq(&other.binding, binding));
     }
 
     fn remove_outgoing(&mut self, source: ExchangeSlot, target: BindingTarget, binding: &Binding) {
@@ -379,19 +380,22 @@ impl Vhost {
         self.objects.remove(ObjectKind::Binding, bytes);
     }
 
-    fn remove_incoming(&mut self, target: BindingTarget, binding: &Arc<Binding>) {
+    /// Passes over all bindings to `target`, so call it once for all that are to go.
+    fn retain_incoming(&mut self, target: BindingTarget, keep: impl Fn(&IncomingBinding) -> bool) {
         let incoming = match target {
             BindingTarget::Queue(queue) => self.queue_bindings.get_mut(&queue),
             BindingTarget::Exchange(slot) => Some(&mut self.exchange_at_mut(slot).incoming),
         };
         let Some(incoming) = incoming else { return };
-        incoming.retain(|other| !Arc::ptr_eq(&other.binding, binding));
+        #[cfg(test)]
+        super::tests::BINDINGS_VISITED.with(|count| count.set(count.get() + incoming.len()));
+        incoming.retain(keep);
         if let (true, BindingTarget::Queue(queue)) = (incoming.is_empty(), target) {
             self.queue_bindings.remove(&queue);
         }
     }
 
-    fn incoming(&self, target: BindingTarget) -> &[IncomingBinding] {
+    pub(super) fn incoming(&self, target: BindingTarget) -> &[IncomingBinding] {
         match target {
             BindingTarget::Queue(queue) => {
                 self.queue_bindings.get(&queue).map_or(&[], Vec::as_slice)

@@ -1,26 +1,27 @@
-//! Applies the changes of a definitions import in order, and logs what was left out.
+//! Commits a definitions import, and logs what was left out.
 
-use std::mem::{Discriminant, discriminant};
+use broker_core::definitions::{ImportError, ImportPlan, ImportReport, Importer, Rehearsal};
+use broker_core::metadata::{Feature, FileChanges, FileOwner, MetadataChange};
+use broker_core::{Refusal, UserName};
 
-use broker_core::UserName;
-use broker_core::definitions::{ImportError, ImportPlan, ImportProgress, ImportReport};
-use broker_core::metadata::MetadataChange;
-
-use crate::base::clock;
+use crate::base::{clock, offload};
 use crate::broker::Broker;
+use crate::metadata::PROBE;
+
+/// The most attempts of an import that policy files or other imports keep overtaking.
+const ATTEMPTS_MAX: usize = 100;
+/// The most bytes that placement adds to a change, and its separator.
+const PLACEMENT_BYTES_MAX: u64 = 64;
 
 impl Broker {
-    /// Applies the changes in order. Queues of an unsupported type are skipped with their bindings, and
-    /// so are policies and pauses whose end time has passed.
+    /// Commits the changes of a plan that have an effect, as one change unless they exceed a log entry.
+    /// Queues of an unsupported type are skipped with their bindings, and so are policies and pauses whose
+    /// end time has passed.
     ///
     /// New exchanges and queues record `author`, the user who requested the import.
     ///
-    /// The caller first checks the plan with [`ImportProgress::simulate`]. A change is then refused
-    /// only because of a concurrent change or the state of the cluster.
-    ///
     /// # Errors
-    /// The first refusal. The remaining changes of the same kind are still applied; later kinds
-    /// are not.
+    /// The first refusal. An import that fits in one entry has then changed nothing.
     // rabbitmq: definitions import
     pub async fn import_plan(
         &self,
@@ -28,42 +29,21 @@ impl Broker {
         author: Option<&UserName>,
     ) -> Result<ImportReport, Box<ImportError>> {
         let _running = self.imports.subscribe();
-        let mut progress = ImportProgress::new(plan.report);
-        let mut refused: Option<(Discriminant<MetadataChange>, Box<ImportError>)> = None;
-        for mut change in plan.changes {
-            // The binding that follows creates the exchange, if this vhost may have it.
-            if matches!(change, MetadataChange::CreateEventExchange { .. }) {
-                continue;
-            }
-            if let Some((kind, _)) = &refused
-                && *kind != discriminant(&change)
-            {
-                break;
-            }
-            if progress.skip_if_ended(&change, clock::wall().0) {
-                continue;
-            }
-            self.set_declaring_user(&mut change, author);
-            let pending = progress.begin(&change, &self.metadata());
-            let Some(pending) = pending else {
-                continue;
-            };
-            // The limit must not stop an import halfway, or the start of a node that imports a file.
-            let applied = self
-                .node()
-                .apply_without_object_limit(&change, author)
-                .await;
-            let finished = progress.finish(pending, applied, &self.metadata());
-            if let Err(error) = finished {
-                refused.get_or_insert((discriminant(&change), error));
+        let node = self.node();
+        if node.is_catching_up() || node.is_cut_off() {
+            // What looks unchanged here may have been changed. This node is current once it has applied this.
+            node.apply(&PROBE).await.map_err(import_error)?;
+        }
+        for _ in 0..ATTEMPTS_MAX {
+            let (changes, report) = offload::blocking(|| self.rehearse(&plan, author))?;
+            if self.commit_import(changes).await.map_err(import_error)? {
+                log(&report);
+                return Ok(report);
             }
         }
-        let report = progress.into_report();
-        log(&report, refused.is_none());
-        match refused {
-            Some((_, error)) => Err(error),
-            None => Ok(report),
-        }
+        let what = "the import was not applied, because policy files or other imports kept being \
+                    applied before it; try again";
+        Err(import_error(Refusal::NoMajority { what: what.into() }))
     }
 
     /// Waits until this node runs no import.
@@ -71,38 +51,82 @@ impl Broker {
         self.imports.closed().await;
     }
 
-    /// Makes `author` the user of a queue declaration that names none, unless the author has a queue
-    /// limit. The queue would count against that limit, although the author has only restored it.
-    fn set_declaring_user(&self, change: &mut MetadataChange, author: Option<&UserName>) {
-        if let MetadataChange::DeclareQueue(declaration)
-        | MetadataChange::ImportQueue { declaration, .. } = change
-            && declaration.user.is_none()
-        {
-            let metadata = self.metadata();
-            declaration.user = author
-                .filter(|user| !metadata.has_queue_limit(user))
-                .cloned();
+    /// Returns one change for each batch of an import, and its report.
+    fn rehearse(
+        &self,
+        plan: &ImportPlan,
+        author: Option<&UserName>,
+    ) -> Result<(Vec<MetadataChange>, ImportReport), Box<ImportError>> {
+        let store = &self.node().engine.metadata;
+        let metadata = store.read().clone();
+        let is_upgraded = metadata.has_feature(Feature::SafeDefaults);
+        let first_sequence = metadata.file_sequence();
+        let importer = Importer {
+            author,
+            event_vhost: self.node().context().stats.audit.event_vhost(),
+            now_ms: clock::wall().0,
+        };
+        let mut rehearsal = Rehearsal::new(plan, metadata, importer)?;
+        let batches = rehearsal.take_batches(store.parts_bytes_max(), |change| {
+            serde_json::to_vec(change).map_or(0, |json| json.len() as u64) + PLACEMENT_BYTES_MAX
+        });
+        let changes = (first_sequence..).zip(batches).map(|(sequence, changes)| {
+            if is_upgraded {
+                let author = author.cloned();
+                return MetadataChange::Import { changes, author };
+            }
+            // The only compound change that release 0.5.0 knows. It gives the files no object.
+            MetadataChange::ApplyFiles(FileChanges {
+                sequence,
+                deletion_round: None,
+                owner: FileOwner::Client,
+                changes,
+                created: Vec::new(),
+                adopted: Vec::new(),
+                set: None,
+            })
+        });
+        Ok((changes.collect(), rehearsal.report))
+    }
+
+    /// Returns false if a change has done nothing, because another one has taken its sequence number.
+    async fn commit_import(&self, changes: Vec<MetadataChange>) -> Result<bool, Refusal> {
+        for (committed, change) in changes.iter().enumerate() {
+            // The limit must not refuse a backup, or stop the start of a node that imports a file.
+            let applied = self.node().apply_without_object_limit(change, None).await;
+            let outcome = applied.inspect_err(|refusal| {
+                if committed > 0 {
+                    tracing::warn!(committed, batches = changes.len(), %refusal,
+                        "definitions import stopped at a refused batch; earlier batches are kept");
+                }
+            })?;
+            if outcome.is_empty() && matches!(change, MetadataChange::ApplyFiles(_)) {
+                return Ok(false);
+            }
         }
+        Ok(true)
     }
 }
 
-fn log(report: &ImportReport, is_finished: bool) {
+fn import_error(refusal: Refusal) -> Box<ImportError> {
+    Box::new(ImportError {
+        object: None,
+        refusal,
+    })
+}
+
+fn log(report: &ImportReport) {
     for note in &report.skipped {
         tracing::warn!("definitions import skipped {note}");
     }
     for note in &report.warnings {
         tracing::warn!("definitions import: {note}");
     }
-    let message = if is_finished {
-        "definitions imported"
-    } else {
-        "definitions import stopped at a refused object; earlier changes are kept"
-    };
     tracing::info!(
         created = report.created.len(),
         changed = report.changed.len(),
         unchanged = report.unchanged,
         skipped = report.skipped.len(),
-        "{message}"
+        "definitions imported"
     );
 }

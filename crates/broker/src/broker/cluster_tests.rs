@@ -526,6 +526,23 @@ fn empty_message_to(queue: &str) -> Publish<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_answers_a_redeclaration_itself_only_under_its_lease() {
+    let (_dir, brokers) = cluster_with_a_queue(3).await;
+    let (node, declaration) = (brokers[1].node(), declare_quorum_queue("q", Vec::new()));
+    let is_answered = || node.engine.answer_redeclaration(&declaration).is_some();
+    // This one tells the node that all others have the queue.
+    node.apply(&declaration).await.unwrap();
+    until("the node answers", is_answered).await;
+    let replication = node.replication.clone().unwrap();
+    until("the node has no lease", || {
+        replication.lease.set_withheld(true);
+        replication.lease.is_cut_off()
+    })
+    .await;
+    assert!(!is_answered());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cut_off_leader_confirms_only_once_it_knows_that_the_queue_exists() {
     let (_dir, broker, deleted) = leader_of_a_queue().await;
     let replication = broker.node().replication.clone().unwrap();

@@ -3,24 +3,76 @@
 use std::sync::atomic::Ordering;
 
 use broker_core::consequences;
-use broker_core::metadata::{MetadataChange, MetadataEvent, QueueRecord};
+use broker_core::metadata::{MetadataChange, MetadataEvent, MetadataOutcome, QueueRecord};
 use broker_core::names::INTERNAL_BACKEND;
 use broker_core::refusal::Tenant;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::unknown_arguments::{self, UnknownArgument};
-use broker_core::{Refusal, VhostName};
+use broker_core::{Refusal, VhostName, value_checks};
 
 use super::{Engine, delayed};
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait;
+use crate::stats::audit_scope::AuditScope;
 use crate::stats::history::Subject;
 
 /// The most arguments of one declaration that are logged by name.
 const ARGUMENTS_LOGGED_MAX: usize = 10;
 
 impl Engine {
-    /// Handles the events that a committed metadata change has produced.
+    /// Registers the queues and delay stores that a change creates. [`Engine::on_events`] starts them.
+    pub(crate) fn register_new_queues(&self, events: &[MetadataEvent]) {
+        for event in events {
+            let queue = match event {
+                MetadataEvent::QueueDeclared {
+                    record,
+                    created: true,
+                } => Some(self.new_queue(record)),
+                MetadataEvent::ExchangeDeclared {
+                    record,
+                    created: true,
+                } => delayed::store(self, record),
+                _ => None,
+            };
+            if let Some(queue) = queue {
+                self.add_declared_queue(queue);
+            }
+        }
+    }
+
+    /// Answers a declaration or a binding that would change nothing, without a log entry. Returns `None`
+    /// if only the log can answer it, as it does every refusal.
+    pub(crate) fn answer_redeclaration(&self, change: &MetadataChange) -> Option<MetadataOutcome> {
+        // The lease comes first, so that what is read has every deletion that was acknowledged by then.
+        let is_up_to_date = self.cluster().is_none_or(|cluster| cluster.is_up_to_date());
+        if !is_up_to_date || self.context.failure.has_failed() {
+            return None;
+        }
+        let event = self.metadata.redeclaration(change)?;
+        value_checks::check_change(change).ok()?;
+        let (store, home) = match &event {
+            MetadataEvent::QueueDeclared { record, .. } => (Some(record.id), record.home),
+            MetadataEvent::ExchangeDeclared { record, .. } => (record.delay_store, self.node_id()),
+            _ => (None, self.node_id()),
+        };
+        // A new queue is in the metadata shortly before it is registered.
+        if store.is_some_and(|id| !self.context.has_queue(id)) {
+            return None;
+        }
+        // No other node learns of the declaration, so this one counts it in place of the queue's home.
+        self.context.stats.traffic.on_event(&event, home);
+        AuditScope::mark_current_recorded();
+        let events = vec![event];
+        self.log_redeclaration(change, &events);
+        Some(MetadataOutcome { events })
+    }
+
+    /// Handles the events that a committed metadata change has produced, after
+    /// [`Engine::register_new_queues`].
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
+        // All queues run and have their new settings before one enforces them, so that its dead letters
+        // find their target, and do not meet a limit that the same change has lifted.
+        events.iter().for_each(|event| self.prepare_queue(event));
         for event in events {
             self.context.stats.traffic.on_event(event, self.node_id());
             self.context.stats.events.metadata(event);
@@ -31,15 +83,12 @@ impl Engine {
                 } => {
                     let unknown = unknown_arguments::of_queue(record);
                     log_unknown_arguments(&record.vhost, "queue", record.name.as_str(), &unknown);
-                    // This starts the queue's expiry timer (`x-expires`).
-                    self.activate_queue(&self.add_declared_queue(self.new_queue(record)));
                     self.retry_for_queue(&record.vhost, record.name.as_str());
                 }
                 MetadataEvent::QueueDeleted { record, .. } => self.remove_queue(record.id),
                 MetadataEvent::QueueReconfigured { record } => {
                     if let Some(queue) = self.context.queue(record.id) {
-                        self.log_excess(&queue, record);
-                        self.reconfigure(&queue, &record.settings);
+                        self.enforce_settings(&queue);
                         self.resend_dead_letters(&queue, DeadLetterWait::Target);
                     }
                 }
@@ -75,9 +124,6 @@ impl Engine {
                         record.name.as_str(),
                         &unknown,
                     );
-                    if let Some(store) = delayed::store(self, record) {
-                        self.activate_queue(&self.add_declared_queue(store));
-                    }
                     self.retry_for_exchange(&record.vhost, record.name.as_str());
                 }
                 MetadataEvent::ExchangeDeleted { record, .. } => {
@@ -117,6 +163,32 @@ impl Engine {
             }
         }
         self.context.stats.topology.on_events(events);
+    }
+
+    /// Starts the queue or delay store that an event has created, or gives a queue its new settings.
+    fn prepare_queue(&self, event: &MetadataEvent) {
+        let created = match event {
+            MetadataEvent::QueueDeclared {
+                record,
+                created: true,
+            } => Some(record.id),
+            MetadataEvent::ExchangeDeclared {
+                record,
+                created: true,
+            } => record.delay_store,
+            MetadataEvent::QueueReconfigured { record } => {
+                if let Some(queue) = self.context.queue(record.id) {
+                    self.log_excess(&queue, record);
+                    self.set_settings(&queue, &record.settings);
+                }
+                None
+            }
+            _ => None,
+        };
+        if let Some(queue) = created.and_then(|id| self.context.queue(id)) {
+            // This starts the queue's expiry timer (`x-expires`).
+            self.activate_queue(&queue);
+        }
     }
 
     /// Logs the arguments that have no effect, if the change has redeclared a queue.

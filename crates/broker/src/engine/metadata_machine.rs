@@ -74,9 +74,10 @@ impl Engine {
     ) -> bool {
         let mut waiting = waiting.into_iter();
         let mut reconfigures = false;
-        self.metadata.apply_entry(
+        self.metadata.apply_entry_with(
             entry.index,
             &entry.payload,
+            |events| self.register_new_queues(events),
             |change, outcome, change_ticket| {
                 let waiter = waiting.next();
                 let origin = match (change_ticket, &waiter) {
@@ -96,9 +97,8 @@ impl Engine {
                     (Some(proposer), _) => self
                         .metadata
                         .complete_proposal(proposer, (entry.index, outcome)),
-                    // The proposer may have stopped waiting.
                     (None, Some(ProposalWaiter::Local(sender, _))) => {
-                        drop(sender.send((entry.index, outcome)))
+                        sender.send((entry.index, outcome))
                     }
                     (None, _) => {}
                 }

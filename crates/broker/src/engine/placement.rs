@@ -7,12 +7,11 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use broker_core::metadata::FileChanges;
-
 use broker_core::metadata::{Metadata, MetadataChange, NodeId, QueueDeclaration, QueueRecord};
 use broker_core::settings::{LeaderLocator, QueueKind};
 
 use super::Engine;
+use crate::base::offload;
 
 /// With more queues than this, the locator `balanced` takes the nodes in turn, so that a
 /// declaration does not pass over all queues.
@@ -44,21 +43,16 @@ impl Engine {
                 let home = self.balanced_home(wanted, || self.metadata.read());
                 Some(MetadataChange::DeclareQueue(placed(wanted, home)))
             }
-            MetadataChange::ImportQueue {
-                declaration,
-                may_exceed_vhost_limit,
-            } => {
-                let home = self.balanced_home(declaration, || self.metadata.read());
-                Some(MetadataChange::ImportQueue {
-                    declaration: placed(declaration, home),
-                    may_exceed_vhost_limit: *may_exceed_vhost_limit,
-                })
-            }
             MetadataChange::CreateDefaultDeadLetterQueue(wanted) => Some(
                 MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None)),
             ),
-            MetadataChange::ApplyFiles(files) => {
-                Some(MetadataChange::ApplyFiles(self.place_all(files, placed)))
+            MetadataChange::ApplyFiles(_)
+            | MetadataChange::Import { .. }
+            | MetadataChange::ImportQueue { .. } => {
+                let objects = self.metadata.read().objects_touched(change) as u64;
+                Some(offload::in_place(objects, || {
+                    self.place_all(change, placed)
+                }))
             }
             _ => None,
         }
@@ -67,33 +61,43 @@ impl Engine {
     /// Places each queue as if the changes before it had been applied, since those may set its locator.
     fn place_all(
         &self,
-        files: &FileChanges,
+        change: &MetadataChange,
         placed: impl Fn(&QueueDeclaration, Option<NodeId>) -> QueueDeclaration,
-    ) -> FileChanges {
-        let mut files = files.clone();
-        // A binding to the event exchange of any other vhost is refused.
-        let event_vhost = self.context.stats.audit.event_vhost();
-        files.changes.retain(|change| match change {
-            MetadataChange::CreateEventExchange { vhost } => event_vhost == Some(vhost),
-            _ => true,
-        });
-        let has_queues = files
-            .changes
-            .iter()
-            .any(|own| matches!(own, MetadataChange::DeclareQueue(_)));
+    ) -> MetadataChange {
+        let mut change = change.clone();
+        if let MetadataChange::ApplyFiles(files) = &mut change {
+            // A binding to the event exchange of any other vhost is refused.
+            let event_vhost = self.context.stats.audit.event_vhost();
+            files.changes.retain(|part| match part {
+                MetadataChange::CreateEventExchange { vhost } => event_vhost == Some(vhost),
+                _ => true,
+            });
+        }
+        let declares = |part: &MetadataChange| part.queue_declaration().is_some();
+        let has_queues = change.parts().iter().any(declares);
         let mut copy =
             (has_queues && self.cluster().is_some()).then(|| self.metadata.read().clone());
-        for change in &mut files.changes {
-            if let MetadataChange::DeclareQueue(wanted) = change {
-                let home = copy
-                    .as_ref()
-                    .and_then(|copy| self.balanced_home(wanted, || copy));
-                *wanted = placed(wanted, home);
+        for part in change.parts_mut() {
+            match &mut *part {
+                MetadataChange::DeclareQueue(wanted)
+                | MetadataChange::ImportQueue {
+                    declaration: wanted,
+                    ..
+                } => {
+                    let home = copy
+                        .as_ref()
+                        .and_then(|copy| self.balanced_home(wanted, || copy));
+                    *wanted = placed(wanted, home);
+                }
+                MetadataChange::CreateDefaultDeadLetterQueue(wanted) => {
+                    *wanted = placed(wanted, None);
+                }
+                _ => {}
             }
             // The refusal is reported when the whole change is applied.
-            copy = copy.and_then(|mut copy| copy.apply(change).is_ok().then_some(copy));
+            copy = copy.and_then(|mut copy| copy.apply(part).is_ok().then_some(copy));
         }
-        files
+        change
     }
 
     /// Returns the home of a new classic queue with the locator `balanced`, or `None` for any other

@@ -161,6 +161,12 @@ impl Engine {
 
     /// Applies new settings to a queue.
     pub(crate) fn reconfigure(&self, queue: &Arc<Queue>, settings: &QueueSettings) {
+        self.set_settings(queue, settings);
+        self.enforce_settings(queue);
+    }
+
+    /// The first step of [`Engine::reconfigure`], which removes no message.
+    pub(super) fn set_settings(&self, queue: &Arc<Queue>, settings: &QueueSettings) {
         self.context
             .set_arrival_rules(queue, ArrivalRules::of(settings));
         queue.admission.reconfigure(&self.context, queue, settings);
@@ -178,6 +184,10 @@ impl Engine {
             changed_at.insert(std::time::Instant::now());
         }
         queue.limit_first_deliveries(&self.context);
+    }
+
+    /// The second step of [`Engine::reconfigure`].
+    pub(super) fn enforce_settings(&self, queue: &Arc<Queue>) {
         self.with_queue(queue, |deferred| {
             queue.enforce_rules(&self.context, deferred)
         });

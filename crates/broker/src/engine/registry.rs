@@ -208,6 +208,7 @@ impl Engine {
     /// Returns whether this node's metadata has already assigned the queue id.
     pub(crate) fn is_known_queue(&self, queue: QueueId) -> bool {
         queue.0 < self.known_queues_below.load(Ordering::Acquire)
+            && !self.metadata.upcoming.include(queue)
     }
 
     /// Returns the current settings of a queue, or the defaults if it has just been deleted.
@@ -219,6 +220,7 @@ impl Engine {
         let record = metadata.queue_by_id(queue.id);
         record
             .map(|record| record.settings.clone())
+            .or_else(|| self.metadata.upcoming.settings_of(queue.id))
             .unwrap_or_default()
     }
 

@@ -39,7 +39,7 @@ const END_OF_EPOCH_TIME_MAX: Duration = Duration::from_secs(1);
 const ORIGINS_MAX: usize = 65_536;
 
 /// A change that has no effect in any release.
-const PROBE: MetadataChange = MetadataChange::RemoveQueue {
+pub(crate) const PROBE: MetadataChange = MetadataChange::RemoveQueue {
     queue: QueueId(u64::MAX),
     why: QueueDeleteReason::Expired,
 };
@@ -172,8 +172,7 @@ impl MetadataProposer {
                      commit, so it may or may not take effect"
                 );
             }
-            // The caller may have stopped waiting.
-            let _ = sender.send(result.unwrap_or_else(|| (0, Err(request.refusal()))));
+            sender.send(result.unwrap_or_else(|| (0, Err(request.refusal()))));
         });
     }
 

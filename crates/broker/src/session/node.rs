@@ -103,11 +103,24 @@ impl Node {
         change: &MetadataChange,
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
+        match self.engine.answer_redeclaration(change) {
+            Some(outcome) => Ok(outcome),
+            None => self.apply_through_log(change, author).await,
+        }
+    }
+
+    /// Like [`Node::apply_as`], with a log entry even if nothing changes. So it follows all changes that
+    /// this node has proposed.
+    pub(super) async fn apply_through_log(
+        &self,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+    ) -> Result<MetadataOutcome, Refusal> {
         self.check_object_limit(change)?;
         self.apply_without_object_limit(change, author).await
     }
 
-    /// Like [`Node::apply_as`], also beyond the vhost's object memory limit.
+    /// Like [`Node::apply_through_log`], also beyond the vhost's object memory limit.
     pub(crate) async fn apply_without_object_limit(
         &self,
         change: &MetadataChange,

@@ -142,6 +142,11 @@ pub(crate) fn record(broker: &Broker, queue: &str) -> Arc<QueueRecord> {
     vhost.queue(queue).unwrap().clone()
 }
 
+/// Returns a number that increases by one with each change in the metadata's log.
+pub(crate) fn logged_changes(broker: &Broker) -> u64 {
+    *broker.watch_metadata().borrow()
+}
+
 pub(crate) fn id_of(broker: &Broker, queue: &str) -> QueueId {
     record(broker, queue).id
 }

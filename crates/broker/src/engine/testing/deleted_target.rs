@@ -4,7 +4,9 @@ use std::thread;
 
 use amqp::{Table, Value};
 use broker_core::MetadataChange;
-use broker_core::metadata::{Destination, QueueDeclaration, QueueDeleteReason, initial_changes};
+use broker_core::metadata::{
+    Destination, MetadataEvent, QueueDeclaration, QueueDeleteReason, initial_changes,
+};
 
 use crate::engine::Engine;
 
@@ -18,9 +20,12 @@ const DELETIONS: usize = 100;
 fn apply(engine: &Engine, change: &MetadataChange) {
     let json = serde_json::to_vec(change).expect("a change can be encoded");
     let entry = [&(json.len() as u32).to_le_bytes()[..], &json[..]].concat();
-    engine.metadata.apply_entry(1, &entry, |_, outcome, _| {
-        engine.on_events(&outcome.expect("the change is valid").events);
-    });
+    let register = |events: &[MetadataEvent]| engine.register_new_queues(events);
+    engine
+        .metadata
+        .apply_entry_with(1, &entry, register, |_, outcome, _| {
+            engine.on_events(&outcome.expect("the change is valid").events);
+        });
 }
 
 fn declare_fanout(engine: &Engine, name: &str, arguments: Table) {

@@ -1,5 +1,5 @@
 //! Declaring, binding, purging and deleting exchanges and queues. Each method checks the user's
-//! permissions, and every metadata change goes through `Node::apply_as`.
+//! permissions, and every metadata change goes through `Channel::apply_change`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -155,13 +155,23 @@ impl Channel {
         Some(self.state.connection.id)
     }
 
-    async fn apply_change(&self, change: MetadataChange) -> Result<MetadataOutcome, Refusal> {
+    /// A redeclaration writes nothing, so it does not count against the connection's throttle.
+    async fn apply_change(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
+        match self.node.engine.answer_redeclaration(change) {
+            Some(outcome) => Ok(outcome),
+            None => self.log_change(change).await,
+        }
+    }
+
+    async fn log_change(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
         let (holds, context) = (&self.state.connection.write_holds, self.node.context());
         holds.admit_metadata_change(&context.write_backlog).await;
         self.node.check_in_service()?;
         let author = &self.state.connection.options.user;
         let scope = self.state.connection.audit_scope();
-        scope.run(self.node.apply_as(&change, Some(author))).await
+        scope
+            .run(self.node.apply_through_log(change, Some(author)))
+            .await
     }
 
     /// Handles `exchange.declare`.
@@ -231,7 +241,7 @@ impl Channel {
                 .redeclares_exchange(&change)?;
             return exists.then_some(()).ok_or(refusal);
         }
-        self.apply_change(change).await?;
+        self.apply_change(&change).await?;
         Ok(())
     }
 
@@ -254,7 +264,7 @@ impl Channel {
         };
         self.access.authorize(&self.node, &operation).await?;
         let vhost = self.vhost();
-        self.apply_change(MetadataChange::DeleteExchange {
+        self.apply_change(&MetadataChange::DeleteExchange {
             vhost,
             exchange,
             if_unused,
@@ -269,7 +279,7 @@ impl Channel {
     /// Access is refused, or the source or destination is missing.
     pub async fn bind_exchange(&mut self, bind: BindExchange) -> Result<(), Refusal> {
         let binding = self.exchange_binding(bind).await?;
-        self.apply_change(binding.into_bind()).await?;
+        self.apply_change(&binding.into_bind()).await?;
         Ok(())
     }
 
@@ -279,7 +289,7 @@ impl Channel {
     /// Access is refused.
     pub async fn unbind_exchange(&mut self, bind: BindExchange) -> Result<(), Refusal> {
         let binding = self.exchange_binding(bind).await?;
-        self.apply_change(binding.into_unbind()).await?;
+        self.apply_change(&binding.into_unbind()).await?;
         Ok(())
     }
 
@@ -389,7 +399,12 @@ impl Channel {
                     self.existing_queue_or(wanted, refusal).map(Some)
                 }
                 _ => {
-                    let outcome = self.apply_change(change.clone()).await;
+                    let outcome = if tries == 0 {
+                        self.apply_change(&change).await
+                    } else {
+                        // The log puts this attempt after the deletion that made the last one fail.
+                        self.log_change(&change).await
+                    };
                     outcome.map(|outcome| outcome.declared_queue().cloned())
                 }
             };
@@ -474,7 +489,7 @@ impl Channel {
         };
         let (queue, why) = (record.id, QueueDeleteReason::Replaced);
         let removal = MetadataChange::RemoveQueue { queue, why };
-        self.apply_change(removal).await.is_ok()
+        self.apply_change(&removal).await.is_ok()
     }
 
     /// Answers `queue.declare` for a direct reply name, without declaring anything. A generated
@@ -568,7 +583,7 @@ impl Channel {
     /// Access is refused, the exchange or queue is missing, or the queue is locked.
     pub async fn bind_queue(&mut self, bind: BindQueue) -> Result<(), Refusal> {
         let binding = self.queue_binding(bind).await?;
-        self.apply_change(binding.into_bind()).await?;
+        self.apply_change(&binding.into_bind()).await?;
         Ok(())
     }
 
@@ -578,7 +593,7 @@ impl Channel {
     /// Access is refused, or the queue is locked.
     pub async fn unbind_queue(&mut self, bind: BindQueue) -> Result<(), Refusal> {
         let binding = self.queue_binding(bind).await?;
-        self.apply_change(binding.into_unbind()).await?;
+        self.apply_change(&binding.into_unbind()).await?;
         Ok(())
     }
 
