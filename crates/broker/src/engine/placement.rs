@@ -21,30 +21,31 @@ impl Engine {
     /// Returns a change with the placement of its new queues filled in, or `None` if it has none.
     ///
     /// `groups_for` returns the number of groups to spread queues over, and the group if one is
-    /// chosen.
+    /// chosen. Within a compound change, it also gets the metadata as the earlier parts will leave it.
     pub(crate) fn with_placement(
         &self,
         change: &MetadataChange,
-        groups_for: impl Fn(&QueueDeclaration) -> (u32, Option<u32>),
+        groups_for: impl Fn(&QueueDeclaration, Option<&Metadata>) -> (u32, Option<u32>),
     ) -> Option<MetadataChange> {
-        let placed = |wanted: &QueueDeclaration, home: Option<NodeId>| {
-            let (groups, group) = groups_for(wanted);
-            let named = Some(wanted.node).filter(|node| *node != NodeId::default());
-            let node = named.or(home).unwrap_or(self.node_id());
-            QueueDeclaration {
-                node,
-                groups,
-                group,
-                ..wanted.clone()
-            }
-        };
+        let placed =
+            |wanted: &QueueDeclaration, home: Option<NodeId>, planned: Option<&Metadata>| {
+                let (groups, group) = groups_for(wanted, planned);
+                let named = Some(wanted.node).filter(|node| *node != NodeId::default());
+                let node = named.or(home).unwrap_or(self.node_id());
+                QueueDeclaration {
+                    node,
+                    groups,
+                    group,
+                    ..wanted.clone()
+                }
+            };
         match change {
             MetadataChange::DeclareQueue(wanted) => {
                 let home = self.balanced_home(wanted, || self.metadata.read());
-                Some(MetadataChange::DeclareQueue(placed(wanted, home)))
+                Some(MetadataChange::DeclareQueue(placed(wanted, home, None)))
             }
             MetadataChange::CreateDefaultDeadLetterQueue(wanted) => Some(
-                MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None)),
+                MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None, None)),
             ),
             MetadataChange::ApplyFiles(_)
             | MetadataChange::Import { .. }
@@ -62,7 +63,7 @@ impl Engine {
     fn place_all(
         &self,
         change: &MetadataChange,
-        placed: impl Fn(&QueueDeclaration, Option<NodeId>) -> QueueDeclaration,
+        placed: impl Fn(&QueueDeclaration, Option<NodeId>, Option<&Metadata>) -> QueueDeclaration,
     ) -> MetadataChange {
         let mut change = change.clone();
         if let MetadataChange::ApplyFiles(files) = &mut change {
@@ -87,10 +88,10 @@ impl Engine {
                     let home = copy
                         .as_ref()
                         .and_then(|copy| self.balanced_home(wanted, || copy));
-                    *wanted = placed(wanted, home);
+                    *wanted = placed(wanted, home, copy.as_ref());
                 }
                 MetadataChange::CreateDefaultDeadLetterQueue(wanted) => {
-                    *wanted = placed(wanted, None);
+                    *wanted = placed(wanted, None, copy.as_ref());
                 }
                 _ => {}
             }

@@ -56,7 +56,7 @@ impl Engine {
         self.metadata.check_patterns(change).await?;
         // Groups exist to spread leadership over nodes. A standalone node uses one, because more
         // would only cost a copy of a message for each group that it is routed to.
-        let placed = self.with_placement(change, |wanted| (1, wanted.group));
+        let placed = self.with_placement(change, |wanted, _| (1, wanted.group));
         let (_, outcome) = self
             .commit(placed.as_ref().unwrap_or(change), author)
             .await?;
