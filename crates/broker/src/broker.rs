@@ -358,8 +358,9 @@ impl Broker {
         };
         // The commit thread sends confirms and deliveries itself.
         let run_turn: RunTurn = |work| outbox::turn(work);
-        let commits = CommitShards::start(options.commit_threads, run_turn, on_stop)
-            .map_err(OpenError::Thread)?;
+        // One more is for a standalone node's metadata, whose large changes must delay no confirm.
+        let threads = options.commit_threads.max(1) + usize::from(node.replication.is_none());
+        let commits = CommitShards::start(threads, run_turn, on_stop).map_err(OpenError::Thread)?;
         let delay = CommitDelay::new(Arc::clone(&commits));
         let journal = if node.replication.is_some() {
             node.context().storage.start(replayed, commits.clone())?

@@ -228,9 +228,14 @@ impl CommitShards {
         }
     }
 
-    /// Returns the shard of a stream, which never changes.
+    /// Returns the shard of a stream, which never changes. If there are several, stream 0 has one to
+    /// itself, so that its long entries delay no other group.
     pub(crate) fn shard_of(&self, stream: LogStreamId) -> usize {
-        stream.0 as usize % self.shards.len()
+        let others = self.shards.len() - 1;
+        let after_first = (stream.0 as usize).checked_sub(1);
+        after_first
+            .and_then(|number| number.checked_rem(others))
+            .map_or(0, |shard| shard + 1)
     }
 
     pub(crate) fn register(&self, stream: LogStreamId, target: Weak<dyn CommitTarget>) {

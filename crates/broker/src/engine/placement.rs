@@ -7,12 +7,11 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use broker_core::metadata::FileChanges;
-
 use broker_core::metadata::{Metadata, MetadataChange, NodeId, QueueDeclaration, QueueRecord};
 use broker_core::settings::{LeaderLocator, QueueKind};
 
 use super::Engine;
+use crate::base::offload;
 
 /// With more queues than this, the locator `balanced` takes the nodes in turn, so that a
 /// declaration does not pass over all queues.
@@ -22,43 +21,39 @@ impl Engine {
     /// Returns a change with the placement of its new queues filled in, or `None` if it has none.
     ///
     /// `groups_for` returns the number of groups to spread queues over, and the group if one is
-    /// chosen.
+    /// chosen. Within a compound change, it also gets the metadata as the earlier parts will leave it.
     pub(crate) fn with_placement(
         &self,
         change: &MetadataChange,
-        groups_for: impl Fn(&QueueDeclaration) -> (u32, Option<u32>),
+        groups_for: impl Fn(&QueueDeclaration, Option<&Metadata>) -> (u32, Option<u32>),
     ) -> Option<MetadataChange> {
-        let placed = |wanted: &QueueDeclaration, home: Option<NodeId>| {
-            let (groups, group) = groups_for(wanted);
-            let named = Some(wanted.node).filter(|node| *node != NodeId::default());
-            let node = named.or(home).unwrap_or(self.node_id());
-            QueueDeclaration {
-                node,
-                groups,
-                group,
-                ..wanted.clone()
-            }
-        };
+        let placed =
+            |wanted: &QueueDeclaration, home: Option<NodeId>, planned: Option<&Metadata>| {
+                let (groups, group) = groups_for(wanted, planned);
+                let named = Some(wanted.node).filter(|node| *node != NodeId::default());
+                let node = named.or(home).unwrap_or(self.node_id());
+                QueueDeclaration {
+                    node,
+                    groups,
+                    group,
+                    ..wanted.clone()
+                }
+            };
         match change {
             MetadataChange::DeclareQueue(wanted) => {
                 let home = self.balanced_home(wanted, || self.metadata.read());
-                Some(MetadataChange::DeclareQueue(placed(wanted, home)))
-            }
-            MetadataChange::ImportQueue {
-                declaration,
-                may_exceed_vhost_limit,
-            } => {
-                let home = self.balanced_home(declaration, || self.metadata.read());
-                Some(MetadataChange::ImportQueue {
-                    declaration: placed(declaration, home),
-                    may_exceed_vhost_limit: *may_exceed_vhost_limit,
-                })
+                Some(MetadataChange::DeclareQueue(placed(wanted, home, None)))
             }
             MetadataChange::CreateDefaultDeadLetterQueue(wanted) => Some(
-                MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None)),
+                MetadataChange::CreateDefaultDeadLetterQueue(placed(wanted, None, None)),
             ),
-            MetadataChange::ApplyFiles(files) => {
-                Some(MetadataChange::ApplyFiles(self.place_all(files, placed)))
+            MetadataChange::ApplyFiles(_)
+            | MetadataChange::Import { .. }
+            | MetadataChange::ImportQueue { .. } => {
+                let objects = self.metadata.read().objects_touched(change) as u64;
+                Some(offload::in_place(objects, || {
+                    self.place_all(change, placed)
+                }))
             }
             _ => None,
         }
@@ -67,33 +62,43 @@ impl Engine {
     /// Places each queue as if the changes before it had been applied, since those may set its locator.
     fn place_all(
         &self,
-        files: &FileChanges,
-        placed: impl Fn(&QueueDeclaration, Option<NodeId>) -> QueueDeclaration,
-    ) -> FileChanges {
-        let mut files = files.clone();
-        // A binding to the event exchange of any other vhost is refused.
-        let event_vhost = self.context.stats.audit.event_vhost();
-        files.changes.retain(|change| match change {
-            MetadataChange::CreateEventExchange { vhost } => event_vhost == Some(vhost),
-            _ => true,
-        });
-        let has_queues = files
-            .changes
-            .iter()
-            .any(|own| matches!(own, MetadataChange::DeclareQueue(_)));
+        change: &MetadataChange,
+        placed: impl Fn(&QueueDeclaration, Option<NodeId>, Option<&Metadata>) -> QueueDeclaration,
+    ) -> MetadataChange {
+        let mut change = change.clone();
+        if let MetadataChange::ApplyFiles(files) = &mut change {
+            // A binding to the event exchange of any other vhost is refused.
+            let event_vhost = self.context.stats.audit.event_vhost();
+            files.changes.retain(|part| match part {
+                MetadataChange::CreateEventExchange { vhost } => event_vhost == Some(vhost),
+                _ => true,
+            });
+        }
+        let declares = |part: &MetadataChange| part.queue_declaration().is_some();
+        let has_queues = change.parts().iter().any(declares);
         let mut copy =
             (has_queues && self.cluster().is_some()).then(|| self.metadata.read().clone());
-        for change in &mut files.changes {
-            if let MetadataChange::DeclareQueue(wanted) = change {
-                let home = copy
-                    .as_ref()
-                    .and_then(|copy| self.balanced_home(wanted, || copy));
-                *wanted = placed(wanted, home);
+        for part in change.parts_mut() {
+            match &mut *part {
+                MetadataChange::DeclareQueue(wanted)
+                | MetadataChange::ImportQueue {
+                    declaration: wanted,
+                    ..
+                } => {
+                    let home = copy
+                        .as_ref()
+                        .and_then(|copy| self.balanced_home(wanted, || copy));
+                    *wanted = placed(wanted, home, copy.as_ref());
+                }
+                MetadataChange::CreateDefaultDeadLetterQueue(wanted) => {
+                    *wanted = placed(wanted, None, copy.as_ref());
+                }
+                _ => {}
             }
             // The refusal is reported when the whole change is applied.
-            copy = copy.and_then(|mut copy| copy.apply(change).is_ok().then_some(copy));
+            copy = copy.and_then(|mut copy| copy.apply(part).is_ok().then_some(copy));
         }
-        files
+        change
     }
 
     /// Returns the home of a new classic queue with the locator `balanced`, or `None` for any other

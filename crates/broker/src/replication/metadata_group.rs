@@ -26,10 +26,9 @@ impl Replication {
         author: Option<&UserName>,
     ) -> Result<MetadataOutcome, Refusal> {
         self.local.engine.metadata.check_patterns(change).await?;
-        let placed = self
-            .local
-            .engine
-            .with_placement(change, |wanted| self.membership.groups_for(wanted));
+        let placed = self.local.engine.with_placement(change, |wanted, planned| {
+            self.membership.groups_for(wanted, planned)
+        });
         let change = placed.as_ref().unwrap_or(change);
         let outcome = self.lease.commit_as(change, author).await?;
         self.membership.wait_for_group_size(&outcome).await;

@@ -154,7 +154,7 @@ impl Node {
         let stopped = Arc::new(Mutex::new(None));
         let told = Arc::clone(&stopped);
         let on_stop = move |why: &str| *told.lock() = Some(why.to_owned());
-        let commits = CommitShards::start(2, |work| work(), on_stop).unwrap();
+        let commits = CommitShards::start(3, |work| work(), on_stop).unwrap();
         let sink = sink(Arc::clone(&commits));
         let journal = storage.start::<Tag>(replayed, sink).unwrap();
         Self {

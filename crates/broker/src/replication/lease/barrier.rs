@@ -59,6 +59,7 @@ impl Lease {
     ) -> Result<MetadataOutcome, Refusal> {
         let (index, outcome) = self.local.engine.commit(change, author).await?;
         self.wait_for_apply_barrier(index).await;
+        self.local.engine.metadata.on_barrier_passed(index);
         Ok(outcome)
     }
 

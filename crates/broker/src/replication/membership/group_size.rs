@@ -5,13 +5,16 @@
 //! other sizes, it shares an ordinary group, and may get more members than it asked for. No queue is
 //! placed in a group without a majority while another group has one.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::time::Duration;
 
 use amqp::Value;
 use broker_core::member_planner::{GroupTargets, group_targets, reserved_groups};
-use broker_core::metadata::{GroupId, MetadataOutcome, QueueDeclaration, QueueRecord};
+use broker_core::metadata::{
+    GroupId, Metadata, MetadataEvent, MetadataOutcome, QueueDeclaration, QueueRecord,
+};
 use cluster::ReplicaGroup;
 use tokio::time::{Instant, sleep};
 
@@ -49,10 +52,19 @@ impl Membership {
             .min(self.local.node_ids().len())
     }
 
-    fn group_targets(&self) -> GroupTargets {
+    /// Reads the `planned` metadata, or else the present one.
+    fn read_planned<T>(&self, planned: Option<&Metadata>, read: impl FnOnce(&Metadata) -> T) -> T {
+        match planned {
+            Some(metadata) => read(metadata),
+            None => read(&self.local.engine.metadata.read()),
+        }
+    }
+
+    fn group_targets(&self, planned: Option<&Metadata>) -> GroupTargets {
         let node_count = self.local.node_ids().len();
-        let metadata = self.local.engine.metadata.read();
-        group_targets(&metadata, self.local.options.group_size, node_count)
+        self.read_planned(planned, |metadata| {
+            group_targets(metadata, self.local.options.group_size, node_count)
+        })
     }
 
     /// Returns the number of groups that ordinary queues are spread over, and the group for this
@@ -61,6 +73,7 @@ impl Membership {
         &self,
 
         wanted: &QueueDeclaration,
+        planned: Option<&Metadata>,
     ) -> (u32, Option<u32>) {
         let requested = ARGUMENTS
             .iter()
@@ -71,7 +84,11 @@ impl Membership {
         let mut spare = reserved_groups(count.unwrap_or(self.local.engine.group_count));
         if count.is_none() {
             // Another node may run fewer groups than this one, so no further group gets a queue.
-            let occupied = self.group_targets().keys().max().map_or(1, |last| last.0);
+            let occupied = self
+                .group_targets(planned)
+                .keys()
+                .max()
+                .map_or(1, |last| last.0);
             spare = spare.start.min(occupied)..spare.end.min(occupied);
         }
         let is_unusual = size != self.effective_group_size(None);
@@ -82,24 +99,26 @@ impl Membership {
                 .is_some_and(|leader| !self.local.is_unreachable(leader))
                 && self.has_majority_in(group)
         });
-        let group = is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets()));
+        let group =
+            is_unusual.then(|| choose_reserved_group(size, led, &self.group_targets(planned)));
         let group = group.flatten();
         (
             spare.start,
-            group.or_else(|| self.group_with_majority(wanted, &spare)),
+            group.or_else(|| self.group_with_majority(wanted, planned, &spare)),
         )
     }
 
     /// Chooses a group with a majority for a replicated queue, if an ordinary group has none. It is
     /// a reserved one only if no ordinary group has a majority.
-    fn group_with_majority(&self, wanted: &QueueDeclaration, reserved: &Range<u32>) -> Option<u32> {
-        if !self
-            .local
-            .engine
-            .metadata
-            .read()
-            .creates_replicated_queue(wanted)
-        {
+    fn group_with_majority(
+        &self,
+        wanted: &QueueDeclaration,
+        planned: Option<&Metadata>,
+        reserved: &Range<u32>,
+    ) -> Option<u32> {
+        if !self.read_planned(planned, |metadata| {
+            metadata.creates_replicated_queue(wanted)
+        }) {
             return None;
         }
         let has_majority = |index: &u32| self.has_majority_in(GroupId::from_index(*index));
@@ -162,18 +181,26 @@ impl Membership {
     /// After a queue was created with another size than its group may have, waits until the group
     /// has reached the target size or cannot reach it now.
     pub(in crate::replication) async fn wait_for_group_size(&self, outcome: &MetadataOutcome) {
-        let Some(record) = outcome.declared_queue() else {
-            return;
-        };
-        let is_usual = self.effective_group_size(record.settings.initial_group_size)
-            == self.effective_group_size(None);
-        if !outcome.created() || (is_usual && !self.is_in_small_group(record)) {
-            return;
-        }
         let end = Instant::now() + RESIZE_TIMEOUT;
-        let group = GroupId::from_index(record.group);
-        while self.ask_planner(|view| view.awaits_size(group)) && Instant::now() < end {
-            sleep(RESIZE_POLL_INTERVAL).await;
+        let mut seen = BTreeSet::new();
+        for event in &outcome.events {
+            let MetadataEvent::QueueDeclared {
+                record,
+                created: true,
+            } = event
+            else {
+                continue;
+            };
+            let size = self.effective_group_size(record.settings.initial_group_size);
+            if !seen.insert((record.kind.is_replicated(), record.group, size))
+                || (size == self.effective_group_size(None) && !self.is_in_small_group(record))
+            {
+                continue;
+            }
+            let group = GroupId::from_index(record.group);
+            while self.ask_planner(|view| view.awaits_size(group)) && Instant::now() < end {
+                sleep(RESIZE_POLL_INTERVAL).await;
+            }
         }
     }
 }
