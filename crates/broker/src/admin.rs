@@ -24,6 +24,7 @@ mod import;
 mod journal;
 mod links;
 mod maintenance;
+mod message_reader;
 mod messages;
 mod nodes;
 mod object_memory;
@@ -56,6 +57,7 @@ pub use self::flow::{
     QueueFlowView,
 };
 pub use self::journal::{JournalView, LogView, SYNC_BUCKETS_US, SegmentsView, SyncTimes};
+pub use self::message_reader::MessageReader;
 pub use self::messages::{MessageState, MessageStateFilter, QueuedMessage};
 pub use self::nodes::NodeMembershipError;
 pub use self::object_memory::{ObjectMemoryView, ObjectOwner};

@@ -81,6 +81,17 @@ pub struct QueuedMessage {
 }
 
 impl QueuedMessage {
+    pub(super) fn with_content(self, loaded: Option<LoadedBlob>) -> Self {
+        let blob = loaded.as_ref().and_then(LoadedBlob::blob);
+        let (inherited, properties) = blob.and_then(|blob| blob.split_inherited_count()).unzip();
+        Self {
+            delivery_count: self.delivery_count.saturating_add(inherited.unwrap_or(0)),
+            loaded,
+            properties,
+            ..self
+        }
+    }
+
     /// Calls `f` with the message's content. Returns `None` if the content was not loaded, for
     /// example because the message has left the queue since it was listed.
     pub fn with_view<R>(&self, f: impl FnOnce(MessageView<'_>) -> R) -> Option<R> {
@@ -139,9 +150,8 @@ impl Broker {
         let listed = self
             .list_messages(queue, which, first, offset, count)
             .into_iter();
-        listed
-            .map(|message| self.load_message(queue, message))
-            .collect()
+        let mut reader = self.message_reader(queue);
+        listed.map(|message| reader.load(message)).collect()
     }
 
     /// Like [`Broker::list_messages`], for the messages with this deduplication key. Returns `None` if
@@ -214,23 +224,6 @@ impl Broker {
             Some((group, key))
         };
         groups.into_iter().filter_map(with_key).collect()
-    }
-
-    /// Reads the content of a message that [`Broker::list_messages`] returned.
-    pub fn load_message(&self, queue: QueueId, message: QueuedMessage) -> QueuedMessage {
-        let queue = self.node().context().queue(queue);
-        let loaded = queue
-            .and_then(|queue| queue.load_entry(self.node().context(), EntryId(message.entry))?);
-        let blob = loaded.as_ref().and_then(LoadedBlob::blob);
-        let (inherited, properties) = blob.and_then(|blob| blob.split_inherited_count()).unzip();
-        QueuedMessage {
-            delivery_count: message
-                .delivery_count
-                .saturating_add(inherited.unwrap_or(0)),
-            loaded,
-            properties,
-            ..message
-        }
     }
 
     /// Like [`Broker::messages_from`], but does not read any content.

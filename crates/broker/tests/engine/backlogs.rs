@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use amqp::Value;
+use broker::admin::MessageStateFilter;
 use broker::{
     Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret, DeclareQueue, TcpNetwork,
 };
@@ -25,6 +26,10 @@ use crate::disk::{page_out, small_files};
 pub(crate) struct GatedDisk {
     pub(crate) gate: Arc<RwLock<()>>,
     waiting_reads: Arc<AtomicUsize>,
+    read_bytes: Arc<AtomicUsize>,
+    /// Whether journal files can become segments.
+    has_links: bool,
+    links: Arc<AtomicUsize>,
 }
 
 #[derive(Debug)]
@@ -59,6 +64,13 @@ impl Disk for GatedDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         RealDisk.rename(from, to)
     }
+    fn link(&self, file: &Path, name: &Path) -> io::Result<()> {
+        if !self.has_links {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        self.links.fetch_add(1, Ordering::SeqCst);
+        RealDisk.link(file, name)
+    }
     fn remove(&self, path: &Path) -> io::Result<()> {
         RealDisk.remove(path)
     }
@@ -88,7 +100,12 @@ impl DiskFile for GatedFile {
             open.is_some(),
             "the thread that would open the gate is reading"
         );
-        self.0.read_at(into, offset)
+        let read = self.0.read_at(into, offset)?;
+        self.1.read_bytes.fetch_add(read, Ordering::SeqCst);
+        Ok(read)
+    }
+    fn link_count(&self) -> io::Result<u64> {
+        self.0.link_count()
     }
     fn sync(&self) -> io::Result<()> {
         self.0.sync()
@@ -364,5 +381,55 @@ async fn backlogs_in_many_queues_that_are_flushed_from_several_files_at_once_sur
             Vec::from_iter((0..EACH).map(body)),
             "{queue}"
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_scan_reads_the_files_of_a_queue_about_once() {
+    const COUNT: u64 = 12_000;
+    const PER_RECORD: u64 = 200;
+    for has_links in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = GatedDisk {
+            has_links,
+            ..GatedDisk::default()
+        };
+        let mut options = small_files(dir.path());
+        options.disk = Arc::new(disk.clone());
+        let storage = &mut options.storage;
+        (storage.journal_file_bytes, storage.journal_bytes_max) = (1 << 20, 4 << 20);
+        let broker = open_with(options).await;
+        let mut client = Client::connect(&broker);
+        client.declare("q", true, &quorum()).await;
+        client.channel.confirm_select().unwrap();
+        for number in 0..COUNT {
+            client.publish("", "q", &body(number));
+            if (number + 1).is_multiple_of(PER_RECORD) {
+                client.channel.end_turn();
+                client.confirmed(number + 1).await;
+            }
+        }
+        until("a journal file has become a segment", || {
+            !has_links || disk.links.load(Ordering::SeqCst) > 0
+        })
+        .await;
+        let queue = id_of(&broker, "q");
+        page_out(&broker, queue, 1 << 20).await;
+
+        let before = disk.read_bytes.load(Ordering::SeqCst);
+        let mut reader = broker.message_reader(queue);
+        let bodies = broker
+            .list_messages(queue, MessageStateFilter::All, 0, 0, usize::MAX)
+            .into_iter()
+            .map(|listed| reader.load(listed).with_view(|view| view.body.to_vec()));
+        assert!(bodies.eq((0..COUNT).map(|number| Some(body(number).into_bytes()))));
+        drop(reader);
+        let read_bytes = disk.read_bytes.load(Ordering::SeqCst) - before;
+        let body_bytes = COUNT as usize * body(0).len();
+        assert!(
+            (body_bytes / 4..body_bytes * 3).contains(&read_bytes),
+            "{read_bytes} bytes were read for {body_bytes}, has_links={has_links}"
+        );
+        stop(broker, client).await;
     }
 }

@@ -149,24 +149,19 @@ impl SegmentStore {
         let start = records.sparse_index.floor(first.offset);
         let start = start.unwrap_or(first.offset);
         let item_start = (first.offset - start) as usize;
-        let mut len = item_start + bytes_max.max(first.len as usize);
-        loop {
-            let bytes = segment.read(start.into(), len as u64)?;
-            let RecordRanges {
-                intact: whole,
-                truncated: cut,
-            } = RecordRanges::scan(&bytes, records.file);
-            let longer = cut.filter(|cut| cut.contains(&item_start) && cut.end > len);
-            let Some(longer) = longer else {
-                return Ok(SegmentBuffer {
-                    segment: first.segment,
-                    start,
-                    bytes: bytes.into(),
-                    records: Some(whole.into()),
-                });
-            };
-            len = longer.end;
+        let len = item_start + bytes_max.max(first.len as usize);
+        let mut bytes = segment.read(start.into(), len as u64)?;
+        let mut found = RecordRanges::scan(&bytes, records.file);
+        if let Some(cut) = found.truncated.take_if(|cut| cut.contains(&item_start)) {
+            segment.extend_read(start.into(), cut.end as u64, &mut bytes)?;
+            found = RecordRanges::scan(&bytes, records.file);
         }
+        Ok(SegmentBuffer {
+            segment: first.segment,
+            start,
+            bytes: bytes.into(),
+            records: Some(found.intact.into()),
+        })
     }
 
     fn record_index(&self, segment: &SegmentFile) -> Result<Arc<RecordIndex>> {

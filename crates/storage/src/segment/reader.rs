@@ -279,6 +279,18 @@ impl SegmentFile {
         Ok(())
     }
 
+    /// Extends `bytes`, which were read at `offset`, to `len` bytes or to the end of the file.
+    pub(super) fn extend_read(&self, offset: u64, len: u64, bytes: &mut Vec<u8>) -> Result<()> {
+        let held = bytes.len();
+        let wanted = len.min(self.len()?.saturating_sub(offset)) as usize;
+        let missing = wanted.saturating_sub(held);
+        bytes.reserve_exact(missing);
+        bytes.resize(held + missing, 0);
+        let read = read_full_at(&*self.file, &mut bytes[held..], offset + held as u64);
+        bytes.truncate(held + read.during_read(&self.path)?);
+        Ok(())
+    }
+
     fn read_from_disk(&self, offset: u64, len: u64, bytes: &mut Vec<u8>) -> Result<()> {
         let rest = self.len()?.saturating_sub(offset);
         bytes.resize(len.min(rest) as usize, 0);

@@ -58,6 +58,7 @@ fn summarize(api: &Api, queue: QueueId, memory: &Reservation) -> Result<DeathSum
     let listed = broker.list_messages(queue, MessageStateFilter::All, 0, 0, EXAMINED_MAX + 1);
     let mut summary = DeathSummary::default();
     let mut counts: BTreeMap<Cause, u64> = BTreeMap::new();
+    let mut reader = broker.message_reader(queue);
     for message in listed {
         if summary.examined == EXAMINED_MAX as u64 || began.elapsed() > DURATION_MAX {
             summary.more = true;
@@ -65,7 +66,7 @@ fn summarize(api: &Api, queue: QueueId, memory: &Reservation) -> Result<DeathSum
         }
         summary.examined += 1;
         memory.resize_blocking(message.bytes as usize)?;
-        let message = broker.load_message(queue, message);
+        let message = reader.load(message);
         let cause = message.with_view(|view| cause_of(&amqp::Properties::trusted(view.properties)));
         if let Some(cause) = cause.flatten() {
             summary.dead_letters += 1;

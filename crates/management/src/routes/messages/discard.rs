@@ -241,6 +241,7 @@ fn select(api: &Api, queue: QueueId, request: &MoveBatch) -> Result<(DiscardRepo
         ..request.filter.clone()
     };
     let (memory, mut chosen) = (api.memory().reservation(), Vec::new());
+    let mut reader = api.broker().message_reader(queue);
     for message in found.messages {
         if request.limit.is_some_and(|limit| report.matched >= limit) {
             report.more = true;
@@ -264,7 +265,7 @@ fn select(api: &Api, queue: QueueId, request: &MoveBatch) -> Result<(DiscardRepo
         }
         if !matches_everything(&filter) {
             memory.resize_blocking(message.bytes as usize)?;
-            if !content_matches(&filter, &api.broker().load_message(queue, message)) {
+            if !content_matches(&filter, &reader.load(message)) {
                 continue;
             }
         }

@@ -423,13 +423,14 @@ impl MoveJob {
         mut progress: Progress,
     ) -> (Progress, Vec<SelectedMessage>) {
         let (mut chosen, now_ms) = (Vec::new(), wall_ms());
+        let mut reader = self.api.broker().message_reader(self.record.id);
         for mut message in batch {
             if progress.is_at_limit() {
                 break;
             }
             let entries = self.request.entries.as_ref();
             let priority = if entries.is_none_or(|entries| entries.contains(&message.entry)) {
-                message = self.api.broker().load_message(self.record.id, message);
+                message = reader.load(message);
                 self.priority_if_selected(&message, now_ms)
             } else {
                 None

@@ -2,7 +2,7 @@
 
 use axum::extract::State;
 use axum::response::Response;
-use broker::admin::{MessageState, MessageStateFilter};
+use broker::admin::{MessageReader, MessageState, MessageStateFilter};
 use broker_core::metadata::QueueId;
 use management_api::{MessageSelector, QueuedMessage};
 
@@ -231,6 +231,7 @@ pub(super) fn read_page(
     let mut page = PeekPage {
         api,
         queue,
+        reader: api.broker().message_reader(queue),
         memory,
         options,
         messages: Vec::new(),
@@ -248,6 +249,7 @@ pub(super) fn read_page(
 struct PeekPage<'a> {
     api: &'a Api,
     queue: QueueId,
+    reader: MessageReader<'a>,
     memory: &'a Reservation,
     options: &'a PeekOptions,
     messages: Vec<QueuedMessage>,
@@ -262,7 +264,8 @@ impl PeekPage<'_> {
             if self.is_full() {
                 break;
             }
-            self.add(&self.load(listed)?);
+            let message = self.load(listed)?;
+            self.add(&message);
         }
         Ok(())
     }
@@ -310,11 +313,14 @@ impl PeekPage<'_> {
             || self.bytes >= self.api.memory().message_bytes_max()
     }
 
-    fn load(&self, listed: broker::admin::QueuedMessage) -> Result<broker::admin::QueuedMessage> {
+    fn load(
+        &mut self,
+        listed: broker::admin::QueuedMessage,
+    ) -> Result<broker::admin::QueuedMessage> {
         let size = listed.bytes as usize;
         let needed = RESPONSE_COPIES * (self.bytes + size.min(self.options.truncate)) + size;
         self.memory.resize_blocking(needed)?;
-        Ok(self.api.broker().load_message(self.queue, listed))
+        Ok(self.reader.load(listed))
     }
 
     fn add(&mut self, message: &broker::admin::QueuedMessage) {

@@ -120,6 +120,7 @@ impl Scanner<'_> {
         let list = |first: u64, count: usize| {
             broker.list_messages(queue, MessageStateFilter::All, first, 0, count)
         };
+        let mut reader = broker.message_reader(queue);
         loop {
             let page = list(position.entry, PAGE);
             if page.is_empty() {
@@ -130,7 +131,7 @@ impl Scanner<'_> {
                     return Ok(ScanEnd::Depth);
                 }
                 self.reserve(listed.bytes as usize)?;
-                let message = broker.load_message(queue, listed);
+                let message = reader.load(listed);
                 match message.with_view(|view| self.examine(&view)) {
                     Some(true) => scanned.found.push(describe::queued(api, queue, &message)),
                     Some(false) => {}
