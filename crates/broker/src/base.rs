@@ -7,6 +7,7 @@ pub(crate) mod consent;
 pub(crate) mod cpu_cache;
 pub(crate) mod data_dir;
 pub(crate) mod error;
+pub(crate) mod fair_mutex;
 pub(crate) mod fatal;
 pub(crate) mod generated_name;
 pub(crate) mod guarded_disk;
