@@ -186,13 +186,22 @@ impl Assembly {
             .checked_sub(payload.len() as u64)
             .ok_or(ProtocolError::BodyTooLong)?;
         if content.body_size <= size_max {
-            content.body.extend_from_slice(payload);
+            append(&mut content.body, payload, remaining as usize);
         }
         Ok(match remaining {
             0 => AssemblyStep::Complete(content),
             remaining => AssemblyStep::More(Self::AwaitBody { content, remaining }),
         })
     }
+}
+
+/// Appends a part of a body, after which `remaining` bytes are expected. The buffer grows by at most
+/// what has arrived, because only that is accounted for, and never beyond the end of the body.
+fn append(body: &mut Vec<u8>, part: &[u8], remaining: usize) {
+    if body.capacity() - body.len() < part.len() {
+        body.reserve_exact(part.len() + remaining.min(body.len() + part.len()));
+    }
+    body.extend_from_slice(part);
 }
 
 #[cfg(test)]

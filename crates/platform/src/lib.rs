@@ -12,6 +12,7 @@
 #[cfg(not(unix))]
 compile_error!("SluiceMQ needs a Unix system; on Windows, use the container image or WSL");
 
+pub mod allocator;
 pub mod clock;
 mod control_group;
 mod limits;

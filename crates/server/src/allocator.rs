@@ -1,5 +1,10 @@
 //! Tunes the system allocator for the memory that the process may use.
 
+use platform::allocator::HugePageAllocator;
+
+#[global_allocator]
+static ALLOCATOR: HugePageAllocator = HugePageAllocator::new();
+
 /// Larger than the buffer of a batch or an outbox.
 const BUFFER_BYTES: usize = 2 << 20;
 
@@ -8,9 +13,12 @@ const LOW_WATERMARK_BYTES: u64 = 512 << 20;
 
 /// Sets the allocator up for speed or, with a low memory watermark, for a small footprint.
 pub(crate) fn tune(watermark_bytes: Option<u64>) {
-    match watermark_bytes {
-        Some(..LOW_WATERMARK_BYTES) => broker::free_large_blocks_at_once(),
-        _ => keep_buffers(),
+    let is_low = watermark_bytes.is_some_and(|bytes| bytes < LOW_WATERMARK_BYTES);
+    ALLOCATOR.set_enabled(!is_low);
+    if is_low {
+        broker::free_large_blocks_at_once();
+    } else {
+        keep_buffers();
     }
 }
 

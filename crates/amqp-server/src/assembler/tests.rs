@@ -99,6 +99,22 @@ fn announced_body_size_allocates_nothing() {
 }
 
 #[test]
+fn a_buffer_takes_at_most_twice_what_has_arrived_and_ends_with_the_body() {
+    const PART: [u8; 1_000] = [7; 1_000];
+    let mut assembly = more(awaiting_header().add_header(&header(100_000)));
+    for _ in 1..100 {
+        assembly = more(assembly.add_body(&PART, SIZE_MAX));
+        let Assembly::AwaitBody { content, .. } = &assembly else {
+            panic!("the header has arrived");
+        };
+        assert!(content.body.capacity() <= 2 * content.body.len());
+    }
+    let body = complete(assembly.add_body(&PART, SIZE_MAX)).body;
+    assert_eq!(body.capacity(), 100_000);
+    assert_eq!(body, PART.repeat(100));
+}
+
+#[test]
 fn a_body_over_the_limit_is_counted_but_not_kept() {
     let mut assembly = more(awaiting_header().add_header(&header(SIZE_MAX + 1)));
     for _ in 0..16 {
