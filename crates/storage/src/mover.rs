@@ -34,6 +34,8 @@ pub(crate) struct ItemMover<'a> {
     has_space: SpaceCheck<'a>,
     stores: Vec<(StoreId, Vec<MovedItem>)>,
     round_bytes: u64,
+    /// The store for which disk space was last checked, and how many more bytes that check covers.
+    checked: Option<(StoreId, usize)>,
     /// Items moved so far.
     pub(crate) items: usize,
     /// Their bytes.
@@ -61,6 +63,7 @@ impl<'a> ItemMover<'a> {
             has_space,
             stores: Vec::new(),
             round_bytes: 0,
+            checked: None,
             items: 0,
             bytes: 0,
         }
@@ -77,7 +80,7 @@ impl<'a> ItemMover<'a> {
                 }
                 (count, bytes) = (count + 1, bytes + item.bytes.len());
             }
-            if !self.make_room(bytes as u64)? {
+            if !self.make_room_in(store, bytes)? {
                 return Ok(Some(first.id));
             }
             let (checked, rest) = live.split_at(count);
@@ -85,6 +88,22 @@ impl<'a> ItemMover<'a> {
             live = rest;
         }
         Ok(None)
+    }
+
+    /// Like `make_room`. One check serves several small copies of a store, which has a few items in
+    /// each journal file if many stores share them. The next store may need a file, so it has its own.
+    fn make_room_in(&mut self, store: StoreId, bytes: usize) -> Result<bool> {
+        let covered_bytes = match self.checked.take() {
+            Some((checked, left)) if checked == store && bytes <= left => left,
+            _ if bytes < CHECKED_BYTES
+                && (self.has_space)(self.round_bytes + CHECKED_BYTES as u64)? =>
+            {
+                CHECKED_BYTES
+            }
+            _ => return self.make_room(bytes as u64),
+        };
+        self.checked = Some((store, covered_bytes - bytes));
+        Ok(true)
     }
 
     /// Returns whether the disk has room for so many more bytes. Earlier ones may still be in
@@ -98,6 +117,11 @@ impl<'a> ItemMover<'a> {
     }
 
     fn append(&mut self, store: StoreId, live: &[LiveItem]) -> Result<()> {
+        // A round ends between two stores, so that the last one is not synced twice.
+        let is_next_store = self.stores.last().is_some_and(|(last, _)| *last != store);
+        if is_next_store && self.stores.len() >= ROUND_STORES {
+            self.finish()?;
+        }
         let parts: Vec<[&[u8]; 1]> = live.iter().map(|item| [item.bytes.as_ref()]).collect();
         let items: Vec<Item<'_>> = live
             .iter()
@@ -126,7 +150,7 @@ impl<'a> ItemMover<'a> {
             Some((_, all)) => all.extend(moved),
             None => self.stores.push((store, moved)),
         }
-        if self.round_bytes >= ROUND_BYTES || self.stores.len() >= ROUND_STORES {
+        if self.round_bytes >= ROUND_BYTES {
             self.finish()?;
         }
         Ok(())

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use crate::support::disk::SimulatedDisk;
+use crate::support::harness::Running;
 use crate::support::model_owner::{Command, STREAM, Shelf, encode};
 use crate::support::wait_until;
 use bytes::Bytes;
@@ -116,4 +118,40 @@ fn journal_that_may_keep_all_its_files_still_accepts_appends() {
     assert!(node.shelf.released().len() >= 10);
     assert_eq!(node.shelf.contents().len(), 100);
     node.storage.shutdown().unwrap();
+}
+
+#[test]
+fn many_stores_that_share_several_files_are_each_synced_once() {
+    const STORES: u64 = 400;
+    const FILES: u64 = 4;
+    let options = Options {
+        journal_file_bytes: 64 << 10,
+        journal_bytes_max: 1 << 20,
+        journal_bytes_kept: 1 << 20,
+        ..Options::default()
+    };
+    let mut running = Running::start_with(options, SimulatedDisk::default());
+    for id in 1..=FILES {
+        running.append(&Vec::from_iter((1..=STORES).map(|store| Command::Put {
+            store: StoreId(store),
+            id,
+            body: vec![7; 20].into(),
+        })));
+        running.journal.seal();
+        wait_until("the file is sealed", || {
+            running.shelf.applied_index() == id
+                && running.journal.status().sealed_waiting as u64 == id
+        });
+    }
+    let checks_before = running.disk.space_checks();
+    running.storage.set_low_disk(true).unwrap();
+    wait_until("the files are flushed", || {
+        running.shelf.released().len() as u64 == FILES
+    });
+    assert_eq!(running.shelf.in_segments() as u64, FILES * STORES);
+    assert_eq!(running.disk.syncs_of("segment") as u64, STORES);
+    // A store needs one check for its items, and one for its checkpoint of each file.
+    let checks = running.disk.space_checks() - checks_before;
+    assert!(checks < (FILES + 2) * STORES, "{checks} checks");
+    running.storage.shutdown().unwrap();
 }

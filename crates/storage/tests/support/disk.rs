@@ -87,6 +87,7 @@ struct World {
     /// An inode, and an offset at which it cannot be read.
     unreadable: Option<(usize, u64)>,
     reads: u64,
+    space_checks: u64,
     /// The most that all files have taken; one with two names counts once.
     most_bytes: u64,
 }
@@ -147,15 +148,23 @@ impl SimulatedDisk {
         self.0.lock().steps.len()
     }
 
+    /// How often the free space was read.
+    pub fn space_checks(&self) -> u64 {
+        self.0.lock().space_checks
+    }
+
+    /// How often the files that have this extension now were synced.
+    pub fn syncs_of(&self, extension: &str) -> usize {
+        let world = self.0.lock();
+        let ours = world.inodes_with(extension);
+        let is_sync = |step: &&Step| matches!(step, Step::Sync { inode } if ours.contains(inode));
+        world.steps.iter().filter(is_sync).count()
+    }
+
     /// The crash point just before the first sync of a file with this extension.
     pub fn before_first_sync_of(&self, extension: &str) -> usize {
         let world = self.0.lock();
-        let ours: Vec<usize> = world
-            .names
-            .iter()
-            .filter(|(path, _)| path.extension().is_some_and(|found| found == extension))
-            .map(|(_, inode)| *inode)
-            .collect();
+        let ours = world.inodes_with(extension);
         let is_sync = |step: &Step| matches!(step, Step::Sync { inode } if ours.contains(inode));
         world
             .steps
@@ -498,6 +507,14 @@ fn cut_at_byte(file: &mut Vec<u8>, step: &Step, dice: &mut Dice) {
 }
 
 impl World {
+    fn inodes_with(&self, extension: &str) -> Vec<usize> {
+        self.names
+            .iter()
+            .filter(|(path, _)| path.extension().is_some_and(|found| found == extension))
+            .map(|(_, inode)| *inode)
+            .collect()
+    }
+
     /// Counts down to a failure; true when it is due.
     fn is_due(countdown: &mut Option<u64>) -> bool {
         match countdown {
@@ -671,7 +688,9 @@ impl Disk for SimulatedDisk {
     }
 
     fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {
-        Ok(if self.0.lock().full { 0 } else { u64::MAX })
+        let mut world = self.0.lock();
+        world.space_checks += 1;
+        Ok(if world.full { 0 } else { u64::MAX })
     }
 }
 
