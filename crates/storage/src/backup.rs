@@ -20,7 +20,6 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::check::walk_segment;
 use crate::checkpoint::{self, Checkpoints};
 use crate::damage::{Damage, FileCheck};
 use crate::data_dir::{JOURNAL, SEGMENTS};
@@ -31,6 +30,7 @@ use crate::journal::{self, record};
 use crate::location::FileId;
 use crate::loss::{Loss, LostFile};
 use crate::manifest::{self, ListedSegment, Listing, Manifest};
+use crate::segment::check::walk_segment;
 use crate::segment::{self, SegmentKey, format};
 use crate::verify::{journal_loss, name_of, segment_loss};
 

@@ -10,7 +10,6 @@ use std::path::Path;
 use bytes::Bytes;
 
 use crate::checkpoint::{self, Checkpoint};
-use crate::crc::crc32c;
 use crate::damage::{Damage, FileCheck};
 use crate::data_dir::{JOURNAL, SEGMENTS, lock};
 use crate::disk::{Disk, RealDisk, read_full_at};
@@ -19,8 +18,8 @@ use crate::journal;
 use crate::location::{FileId, LogStreamId, StoreId};
 use crate::loss::Loss;
 use crate::manifest;
-use crate::segment::format::{self, SegmentKind, Trailer};
-use crate::segment::{self, FooterEntry};
+use crate::segment;
+use crate::segment::check::walk_segment;
 use crate::verify::find_losses;
 
 /// A readable checkpoint, record or item that a check passes to its callback.
@@ -295,46 +294,6 @@ fn check_segments(
         })?;
     }
     Ok(())
-}
-
-/// Checks a segment. Bytes that its footer does not list were given up before, and are not damage.
-pub(crate) fn walk_segment(
-    walk: &mut FileCheck<'_>,
-    key: segment::SegmentKey,
-    durable_bytes: u64,
-    visit: impl FnMut(FooterEntry, Bytes),
-) -> Result<()> {
-    let earlier = walk.damage.len();
-    segment::check::walk(walk, key, durable_bytes, visit)?;
-    let mut found = walk.damage.split_off(earlier);
-    if !found.is_empty()
-        && let Some((SegmentKind::Written, entries)) = intact_footer(walk.bytes)
-    {
-        found.retain(|damage| {
-            let mut offsets = entries.iter().map(|entry| u64::from(entry.offset));
-            damage.offset == 0 || offsets.any(|at| (damage.offset..damage.until).contains(&at))
-        });
-    }
-    walk.damage.append(&mut found);
-    Ok(())
-}
-
-/// Returns the trailer of a whole segment file, if it has a valid one.
-pub(crate) fn trailer_of(bytes: &[u8]) -> Option<Trailer> {
-    let at = bytes.len().checked_sub(format::TRAILER_BYTES as usize)?;
-    format::decode_trailer(&bytes[at..], bytes.len() as u64)
-}
-
-/// Returns the kind and the entries of a segment, if its footer matches its trailer.
-pub(crate) fn intact_footer(bytes: &[u8]) -> Option<(SegmentKind, Vec<FooterEntry>)> {
-    let trailer = trailer_of(bytes)?;
-    let mut table = &bytes[trailer.entries_offset as usize..][..trailer.table_bytes() as usize];
-    let crc = crc32c(table);
-    let entries = std::iter::from_fn(|| format::decode_entry(&mut table));
-    let entries = Vec::from_iter(entries.take(trailer.items as usize));
-    let item_bytes: u64 = entries.iter().map(|entry| u64::from(entry.len)).sum();
-    let is_intact = crc == trailer.entries_crc && item_bytes == trailer.item_bytes;
-    is_intact.then_some((trailer.kind(), entries))
 }
 
 /// Reads a whole file into memory. It can be as large as 1 GiB, but rarely is.

@@ -24,6 +24,7 @@ use crate::manifest::{self, Manifest};
 use crate::options::Options;
 use crate::replacement::{Replacement, copy_aside, rename_aside};
 use crate::segment;
+use crate::segment::rebuild::{Placement, RebuiltSegment, rebuild_segment};
 use crate::verify::{file_at, find_losses};
 
 /// What the owner gives up or changes beyond the lost files, so that the rest is consistent.
@@ -165,7 +166,13 @@ pub(crate) fn apply(disk: Arc<dyn Disk>, dir: &Path, repair: &Repair) -> Result<
             }
             Some(LostFile::Segment(store, sequence)) => {
                 manifest.forget_segment((store, sequence));
-                rebuild::segment(&mut old, (store, sequence), incomplete.contains(path))?
+                let is_truncated = incomplete.contains(path);
+                rebuild_segment(
+                    &mut old,
+                    (store, sequence),
+                    Placement::Packed { is_truncated },
+                )?
+                .map(RebuiltSegment::into_file)
             }
             _ => continue,
         };

@@ -30,12 +30,13 @@ use crate::location::{FileId, LogStreamId, StoreId};
 use crate::loss::{Loss, LostFile};
 use crate::manifest;
 use crate::repair::correction::correct_files;
-use crate::repair::rebuild::{encode_journal_file, encode_segment};
+use crate::repair::rebuild::encode_journal_file;
 use crate::repair::{self, Repair};
 use crate::replacement::{
     Replacement, prepared_path, rename, rename_aside, with_readable_files, write_beside,
 };
 use crate::segment::SegmentKey;
+use crate::segment::rebuild::RebuiltSegment;
 use crate::verify::{file_at, find_losses};
 
 /// How far the id of a new journal file is above the last known one. Later files may be lost
@@ -251,7 +252,7 @@ impl DamagedDirectory {
         write_beside(
             &*self.disk,
             &self.segments.path(key),
-            &encode_segment(key, items),
+            &RebuiltSegment::packed(key, items).into_file(),
         )?;
         self.added.insert(key);
         Ok(())

@@ -21,6 +21,7 @@ mod load;
 mod open_files;
 mod read_buffer;
 mod reader;
+pub(crate) mod rebuild;
 mod records;
 mod recovered;
 mod removal;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::check::{DirectoryReport, intact_footer, read_whole, trailer_of};
+use crate::check::{DirectoryReport, read_whole};
 use crate::checkpoint;
 use crate::data_dir::lock;
 use crate::disk::Disk;
@@ -14,6 +14,7 @@ use crate::journal::record::{self, JournalFileHeader};
 use crate::location::{FileId, LogStreamId};
 use crate::loss::LostFile;
 use crate::replacement::Replacement;
+use crate::segment::check::{intact_footer, trailer_of};
 use crate::segment::format::{self, SegmentHeader, SegmentKind};
 use crate::verify::file_at;
 

@@ -15,9 +15,9 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::location::StoreId;
 use crate::loss::{Loss, LossKind, LostFile};
 use crate::manifest::{self, ListedSegment};
-use crate::repair::rebuild::intact_items;
 use crate::replacement::read_readable;
 use crate::segment::check::ids_of_damaged_items;
+use crate::segment::rebuild::intact_items;
 use crate::segment::{self, SegmentKey};
 use crate::verify::segment_loss;
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::format::{self, FooterEntry, SegmentHeader, SegmentKind};
+use super::format::{self, FooterEntry, SegmentHeader, SegmentKind, Trailer};
 use super::open_files::SegmentKey;
 use super::reader::{ADOPTED_FOOTER, entry_of};
 use super::records::{self, RecordRanges};
@@ -59,6 +59,46 @@ pub(crate) fn walk(
         at = next;
     }
     Ok(())
+}
+
+/// Checks a segment. Bytes that its footer does not list were given up before, and are not damage.
+pub(crate) fn walk_segment(
+    walk: &mut FileCheck<'_>,
+    key: SegmentKey,
+    durable_bytes: u64,
+    visit: impl FnMut(FooterEntry, Bytes),
+) -> Result<()> {
+    let earlier = walk.damage.len();
+    self::walk(walk, key, durable_bytes, visit)?;
+    let mut found = walk.damage.split_off(earlier);
+    if !found.is_empty()
+        && let Some((SegmentKind::Written, entries)) = intact_footer(walk.bytes)
+    {
+        found.retain(|damage| {
+            let mut offsets = entries.iter().map(|entry| u64::from(entry.offset));
+            damage.offset == 0 || offsets.any(|at| (damage.offset..damage.until).contains(&at))
+        });
+    }
+    walk.damage.append(&mut found);
+    Ok(())
+}
+
+/// Returns the trailer of a whole segment file, if it has a valid one.
+pub(crate) fn trailer_of(bytes: &[u8]) -> Option<Trailer> {
+    let at = bytes.len().checked_sub(format::TRAILER_BYTES as usize)?;
+    format::decode_trailer(&bytes[at..], bytes.len() as u64)
+}
+
+/// Returns the kind and the entries of a segment, if its footer matches its trailer.
+pub(crate) fn intact_footer(bytes: &[u8]) -> Option<(SegmentKind, Vec<FooterEntry>)> {
+    let trailer = trailer_of(bytes)?;
+    let mut table = &bytes[trailer.entries_offset as usize..][..trailer.table_bytes() as usize];
+    let crc = crc32c(table);
+    let entries = std::iter::from_fn(|| format::decode_entry(&mut table));
+    let entries = Vec::from_iter(entries.take(trailer.items as usize));
+    let item_bytes: u64 = entries.iter().map(|entry| u64::from(entry.len)).sum();
+    let is_intact = crc == trailer.entries_crc && item_bytes == trailer.item_bytes;
+    is_intact.then_some((trailer.kind(), entries))
 }
 
 /// Returns the ids in a damaged range, if it consists of items that have one flipped bit each.

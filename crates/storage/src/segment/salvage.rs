@@ -8,9 +8,9 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 
-use super::format::{self, SegmentHeader};
 use super::reader::SegmentFile;
-use super::{SegmentKey, SegmentStore, check, writer};
+use super::rebuild::{Placement, rebuild_segment};
+use super::{SegmentKey, SegmentStore, format, writer};
 use crate::damage::{Damage, FileCheck};
 use crate::disk::write_all_at;
 use crate::error::{IoContext, Result, StorageError};
@@ -58,24 +58,17 @@ impl SegmentStore {
         let file = self.files.get(key).during("open", &path)?;
         let segment = SegmentFile::new(&self.files, key, file);
         let bytes = Bytes::from(segment.read(0, segment.len()?)?);
-        let header = format::encode_file_header(key.0, key.1);
-        let has_bad_header = format::decode_file_header(&bytes) == SegmentHeader::Bad;
-        if (bytes.len() as u64) < segment.durable_bytes
-            || check::is_adopted(&bytes, key)
-            || !(has_bad_header || bytes.starts_with(&header))
-        {
-            return Ok(Vec::new());
-        }
-
-        let (mut entries, mut damage) = (Vec::new(), Vec::new());
-        let mut walk = FileCheck {
+        let mut damage = Vec::new();
+        let mut old = FileCheck {
             path: &path,
             bytes: &bytes,
             damage: &mut damage,
         };
-        check::walk(&mut walk, key, segment.durable_bytes, |entry, _| {
-            entries.push(entry)
-        })?;
+        let durable_bytes = segment.durable_bytes;
+        let Some(new) = rebuild_segment(&mut old, key, Placement::InPlace { durable_bytes })?
+        else {
+            return Ok(Vec::new());
+        };
         let copy = copy_aside(self.files.disk(), &path, &bytes)?;
         for Damage {
             offset,
@@ -88,13 +81,11 @@ impl SegmentStore {
                 "skipped a damaged part of a segment and kept the rest; check the disk, and \
                  delete the copy of the file when you no longer need it");
         }
-        if has_bad_header {
-            write_all_at(&*segment.file, &mut [IoSlice::new(&header)], 0).during("write", &path)?;
+        if !new.head.is_empty() {
+            write_all_at(&*segment.file, &mut [IoSlice::new(&new.head)], 0)
+                .during("write", &path)?;
         }
-        let items_end = entries
-            .last()
-            .map_or(0, |last| u64::from(last.offset) + last.copied_bytes());
-        writer::write_footer(&segment, &entries, items_end.max(segment.durable_bytes))?;
+        writer::write_footer(&segment, &new.entries, new.items_end)?;
         segment.file.sync().during("sync", &path)?;
         damage.retain(|range| range.offset >= format::FILE_HEADER_BYTES);
         Ok(damage)
