@@ -20,13 +20,13 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::time::Duration;
 
 use broker_core::queue::{Entry, EntryId, WorkRecord};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use storage::{RecoveredItem, StorageError};
 
 use super::index_reader::{IndexReader, SegmentSource};
+use crate::base::fair_mutex::{FairGuard, FairMutex};
 use crate::base::guarded_disk::HeldQueueLock;
 use crate::base::{clock, offload};
 use crate::format::attributes::Attributes;
@@ -35,15 +35,12 @@ use crate::format::message_ref::{MessageRef, pack_stored};
 use crate::queue::context::QueueContext;
 use crate::queue::{Queue, QueueState};
 
-/// How long a thread waits for a queue's lock before another takes over its other tasks.
-const LOCK_WAIT_MAX: Duration = Duration::from_millis(20);
-
 /// The lock around a queue's state. `lock` always returns a fully loaded queue.
-pub(crate) struct StateLock(Mutex<QueueState>);
+pub(crate) struct StateLock(FairMutex<QueueState>);
 
 /// A locked queue. Its thread must not wait for the disk: see `base::guarded_disk`.
 pub(crate) struct StateGuard<'a> {
-    state: MutexGuard<'a, QueueState>,
+    state: FairGuard<'a, QueueState>,
     held: HeldQueueLock,
 }
 
@@ -65,7 +62,7 @@ impl DerefMut for StateGuard<'_> {
 
 impl StateLock {
     pub(in crate::queue) fn new(state: QueueState) -> Self {
-        Self(Mutex::new(state))
+        Self(FairMutex::new(state))
     }
 
     /// Takes the lock. The first call after a start blocks until the queue's segments are loaded.
@@ -83,17 +80,9 @@ impl StateLock {
     /// Takes the lock without loading the segments, for a queue that may not be needed yet.
     pub(crate) fn lock_unloaded(&self) -> StateGuard<'_> {
         StateGuard {
-            state: self.0.try_lock().unwrap_or_else(|| self.lock_contended()),
+            state: self.0.lock(),
             held: HeldQueueLock::record(),
         }
-    }
-
-    /// The holder may be restoring many messages, which must not stop this thread's other tasks.
-    #[inline(never)]
-    fn lock_contended(&self) -> MutexGuard<'_, QueueState> {
-        self.0
-            .try_lock_for(LOCK_WAIT_MAX)
-            .unwrap_or_else(|| offload::blocking(|| self.0.lock()))
     }
 }
 
@@ -198,7 +187,7 @@ impl StateGuard<'_> {
     /// Releases the queue's lock while `work` waits.
     fn while_unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let Self { state, held } = self;
-        offload::blocking(|| MutexGuard::unlocked(state, || held.while_released(work)))
+        offload::blocking(|| FairGuard::unlocked(state, || held.while_released(work)))
     }
 }
 
