@@ -35,6 +35,10 @@ const UNLIMITED: u64 = u64::MAX;
 const FRAGMENTED_PERCENT_MAX: u64 = 20;
 const FRAGMENTED_PERCENT_STEP: u64 = 5;
 
+/// How many checks are left out after one has found no control group with a limit. Finding that out
+/// reads several files of each ancestor, which is much of what an idle node does.
+const UNLIMITED_GROUP_SKIPS: u8 = 9;
+
 /// The active alarms, and the limits that raise them.
 #[derive(Debug)]
 pub(crate) struct Alarms {
@@ -51,6 +55,8 @@ pub(crate) struct Alarms {
     group_excess_bytes: AtomicU64,
     /// Whether the control group is above its ceiling. The kernel exempts nothing, so neither does the alarm.
     is_group_full: AtomicBool,
+    /// What is left of [`UNLIMITED_GROUP_SKIPS`].
+    group_skips: AtomicU8,
     /// The contents and the entries of parked messages. They leave only after an alarm, so they must
     /// not keep it on.
     parked: Vec<Arc<Meter>>,
@@ -83,6 +89,7 @@ impl Alarms {
             parked,
             group_excess_bytes: AtomicU64::new(0),
             is_group_full: AtomicBool::new(false),
+            group_skips: AtomicU8::new(0),
             announced_bytes: AtomicU64::new(0),
             fragmented_percent: AtomicU64::new(0),
             configured_limit_bytes: AtomicU64::new(memory_limit_bytes.unwrap_or(0)),
@@ -210,7 +217,14 @@ impl Alarms {
 
     /// Measures what the control group is charged for socket buffers, the kernel and other processes.
     pub(crate) fn check_control_group(&self) {
+        if let Some(left) = self.group_skips.load(Ordering::Relaxed).checked_sub(1) {
+            return self.group_skips.store(left, Ordering::Relaxed);
+        }
         let group = (self.group_memory)();
+        if group.is_none() {
+            self.group_skips
+                .store(UNLIMITED_GROUP_SKIPS, Ordering::Relaxed);
+        }
         let is_full = group
             .is_some_and(|group| group.unreclaimable_bytes > memory_ceiling(group.limit_bytes));
         self.is_group_full.store(is_full, Ordering::Relaxed);
@@ -376,6 +390,24 @@ mod tests {
             [500, 900, 901, 150].map(checked),
             [(200, false), (600, false), (601, true), (200, false)]
         );
+    }
+
+    #[test]
+    fn a_control_group_is_read_rarely_until_it_has_a_limit() {
+        static READS: AtomicU8 = AtomicU8::new(0);
+        let group = || {
+            (READS.fetch_add(1, Ordering::Relaxed) > 0).then_some(GroupMemory {
+                limit_bytes: 1_000,
+                unreclaimable_bytes: 901,
+            })
+        };
+        let alarms = Alarms::new(None, 0, || Some(901), group, Vec::new());
+        let after_checks = |count: u8| {
+            (0..count).for_each(|_| alarms.check_control_group());
+            (READS.load(Ordering::Relaxed), alarms.is_group_full())
+        };
+        assert_eq!(after_checks(1 + UNLIMITED_GROUP_SKIPS), (1, false));
+        assert_eq!(after_checks(3), (4, true));
     }
 
     #[test]
