@@ -775,7 +775,8 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
             clock_file.save_if_due(&node.context().data_dir);
         }
         let now = clock::now();
-        if turn.is_multiple_of(DISK_CHECK_TICKS) {
+        // A quiet node ticks together with the flow monitor, which checks the disk too.
+        if turn.is_multiple_of(DISK_CHECK_TICKS) && !is_quiet {
             node.engine.check_disk_space(now);
         }
         if turn.is_multiple_of(RECORD_CHECK_TICKS) {
