@@ -184,6 +184,8 @@ impl Broker {
         tokio::spawn(broker.scrub.clone().run(node.downgrade()));
         node.engine.enforce_disk_limits_at_start().await;
         tokio::spawn(flow_monitor::run(node.engine.weak_engine.clone(), grid));
+        let engine = node.engine.weak_engine.clone();
+        tokio::spawn(grid.anchor(move || engine.strong_count() > 0));
         Ok(broker)
     }
 

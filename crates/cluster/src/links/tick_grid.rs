@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 /// The instants that are whole periods after a common origin.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +32,21 @@ impl TickGrid {
         self.first_after(Instant::now() + period / 2, period)
     }
 
+    /// Keeps a timer set for the next idle tick at all times, until `is_needed` returns false.
+    ///
+    /// Tokio wakes its driver for each new timer that is earlier than all that it knew when it last ran.
+    /// After a tick it would know none for the next one, so every periodic task would wake it again.
+    pub async fn anchor(self, is_needed: impl Fn() -> bool) {
+        let is_needed = &is_needed;
+        let every_other_tick = |grid: Self| async move {
+            while is_needed() {
+                sleep_until(grid.next(2 * Self::IDLE_PERIOD)).await;
+            }
+        };
+        let shifted = Self(self.0 + Self::IDLE_PERIOD);
+        tokio::join!(every_other_tick(self), every_other_tick(shifted));
+    }
+
     fn first_after(self, at: Instant, period: Duration) -> Instant {
         let past_ns = (at - self.0).as_nanos() % period.as_nanos().max(1);
         at + (period - Duration::from_nanos(past_ns as u64))
@@ -41,6 +56,20 @@ impl TickGrid {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_anchor_wakes_on_each_idle_tick_and_on_no_other() {
+        let origin = Instant::now();
+        tokio::time::advance(Duration::from_millis(250)).await;
+        let woken_ms = std::cell::RefCell::new(Vec::new());
+        let is_needed = || {
+            let now_ms = origin.elapsed().as_millis();
+            woken_ms.borrow_mut().push(now_ms);
+            now_ms < 800
+        };
+        TickGrid::new(origin).anchor(is_needed).await;
+        assert_eq!(woken_ms.into_inner(), [250, 250, 400, 600, 800, 1_000]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn late_task_returns_to_the_grid() {
