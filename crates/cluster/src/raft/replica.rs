@@ -12,7 +12,7 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::{Instant as _, ServerState};
 use serde::Serialize;
 use storage::LogStreamId;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use super::announcement::{AnnouncedLeader, NonMemberView};
 use super::crash_start::FirstReportedCommit;
@@ -26,7 +26,8 @@ use crate::group::NodeId;
 use crate::links::{LinkFrameKind, Links, Unreachable};
 
 /// While a leader's requests come faster than this, [`next_change`] polls instead of waking for each.
-const BUSY_POLL_EVERY: Duration = Duration::from_millis(10);
+/// A new vote ends the pause, so only a follower's view of the members is that late.
+const BUSY_POLL_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) struct Replica {
     pub(super) stream: LogStreamId,
@@ -306,6 +307,8 @@ pub(super) fn next_change(raft: &Raft) -> impl Future<Output = bool> + Send + us
             members_at,
         )
     };
+    let mut votes = raft.watch_vote_progress();
+    let voted = votes.get();
     let mut metrics = raft.server_metrics();
     let before = summary(&metrics.borrow_and_update());
     async move {
@@ -316,7 +319,9 @@ pub(super) fn next_change(raft: &Raft) -> impl Future<Output = bool> + Send + us
                 return now.0 != ServerState::Shutdown;
             }
             if Instant::now() < busy_until {
-                sleep(BUSY_POLL_EVERY).await;
+                // Whatever ends the pause, the metrics tell what has happened.
+                let new_vote = votes.wait_until(move |vote| *vote != voted);
+                let _ = timeout(BUSY_POLL_EVERY, new_vote).await;
             }
             busy_until = Instant::now() + BUSY_POLL_EVERY;
         }
