@@ -513,7 +513,7 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             CloseReason::ClosedByClient => {
                 // Exclusive queues must be deleted before the client receives `close-ok`.
                 self.close_session().await;
-                self.outbox.send_close(&reply::connection_close_ok());
+                broker::turn(|| self.outbox.send_close(&reply::connection_close_ok()));
                 tokio::select! {
                     () = self.await_client_disconnect() => {}
                     () = shutdown.cancelled() => {}
