@@ -57,6 +57,9 @@ use policy_sets::Scope;
 
 /// How soon a refused certificate of cluster links is tried again. It may not have been valid yet.
 const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// How often the memory limit is read. That takes several files of each control group, and on every
+/// poll it would be much of what an idle node does.
+const MEMORY_LIMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The components of a running broker that accept new settings.
 pub(crate) struct LiveComponents {
@@ -97,6 +100,7 @@ pub(crate) struct Reloader<'a> {
     settings: Settings,
     /// The memory that the process may use.
     memory_bytes: Option<u64>,
+    memory_read_at: Instant,
     components: LiveComponents,
     requests: ReloadRequests,
     configuration: ChangeDetector,
@@ -160,6 +164,7 @@ impl<'a> Reloader<'a> {
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,
             memory_bytes: broker::memory_limit_bytes(),
+            memory_read_at: Instant::now(),
             sets: vec![SetState::new(&components.broker, None)],
             components,
             requests,
@@ -413,6 +418,10 @@ impl<'a> Reloader<'a> {
 
     /// Scales the relative thresholds when the container's memory limit is changed in place.
     fn follow_memory_limit(&mut self) {
+        if self.memory_read_at.elapsed() < MEMORY_LIMIT_INTERVAL {
+            return;
+        }
+        self.memory_read_at = Instant::now();
         let memory_bytes = broker::memory_limit_bytes();
         if memory_bytes.is_none() || memory_bytes == self.memory_bytes {
             return;
