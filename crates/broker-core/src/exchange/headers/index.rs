@@ -1,13 +1,17 @@
 //! The bindings of a headers exchange, indexed by the headers that they require.
 //!
-//! A *key* is the hash of a header's name and value. An `any` binding is listed under the key of each
-//! of its headers. An `all` binding is listed under one, which had the fewest bindings at the time.
+//! A *key* is the hash of a header's name and value, and a *path* is a sorted list of keys. An `all`
+//! binding is listed at the path of all its keys together, and an `any` binding at each key alone.
+//! The paths form a tree, of which a message visits only the nodes whose keys it has. Its cost
+//! therefore depends neither on how many bindings share a header, nor on how many names they use.
+//!
 //! The index only selects candidates for [`HeadersMatch::matches`], so a collision changes no route.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
-use amqp::{Table, Value};
+use amqp::{ShortString, Table, Value};
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 
@@ -17,26 +21,46 @@ use crate::exchange::table::{BindingTarget, BindingTargets};
 /// Up to this many bindings are tested one by one, without hashing the message's headers.
 const BINDINGS_SCANNED_MAX: usize = 8;
 
-/// The key of the bindings that match every message.
-const UNCONDITIONAL: u64 = 0;
+/// The node of the empty path, which lists the bindings that match every message.
+const ROOT: u64 = 0;
+
+/// Leads from a node to one of its children.
+#[derive(Clone, Copy, Debug)]
+struct Edge {
+    child: u64,
+    /// The number of listed paths that use the edge. It is never 0.
+    paths: usize,
+}
 
 /// The bindings of a headers exchange.
+///
+/// The tree is stored flat, because it is as deep as a binding has headers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HeadersTable {
     rules: BTreeMap<u64, (HeadersMatch, BindingTarget)>,
-    /// The sequence numbers under each key. No set is empty.
-    by_key: BTreeMap<u64, BTreeSet<u64>>,
+    /// By parent and key.
+    edges: BTreeMap<(u64, u64), Edge>,
+    /// Each node with the sequence number of a binding whose path ends there.
+    listed: BTreeSet<(u64, u64)>,
+    last_node: u64,
 }
 
 impl HeadersTable {
     pub(crate) fn bind(&mut self, sequence: u64, rule: HeadersMatch, target: BindingTarget) {
-        let mut keys = keys_of(&rule);
-        if rule.mode == MatchMode::All {
-            keys.sort_by_key(|key| self.by_key.get(key).map_or(0, BTreeSet::len));
-            keys.truncate(1);
-        }
-        for key in keys {
-            self.by_key.entry(key).or_default().insert(sequence);
+        for path in paths_of(&rule) {
+            let mut node = ROOT;
+            for key in path {
+                let edge = self.edges.entry((node, key)).or_insert_with(|| {
+                    self.last_node += 1;
+                    Edge {
+                        child: self.last_node,
+                        paths: 0,
+                    }
+                });
+                edge.paths += 1;
+                node = edge.child;
+            }
+            self.listed.insert((node, sequence));
         }
         self.rules.insert(sequence, (rule, target));
     }
@@ -45,13 +69,18 @@ impl HeadersTable {
         let Some((rule, _)) = self.rules.remove(&sequence) else {
             return;
         };
-        for key in keys_of(&rule) {
-            if let Some(listed) = self.by_key.get_mut(&key)
-                && listed.remove(&sequence)
-                && listed.is_empty()
-            {
-                self.by_key.remove(&key);
+        for path in paths_of(&rule) {
+            let mut node = ROOT;
+            for key in path {
+                if let Entry::Occupied(mut edge) = self.edges.entry((node, key)) {
+                    node = edge.get().child;
+                    edge.get_mut().paths -= 1;
+                    if edge.get().paths == 0 {
+                        edge.remove();
+                    }
+                }
             }
+            self.listed.remove(&(node, sequence));
         }
     }
 
@@ -72,35 +101,57 @@ impl HeadersTable {
 
     /// Returns the sequence numbers of the bindings that may match, in ascending order.
     fn candidates(&self, headers: &Table) -> SmallVec<u64, 16> {
-        let mut keys = SmallVec::<u64, 16>::from([UNCONDITIONAL]);
+        let mut keys = SmallVec::<u64, 16>::new();
         for (name, value) in headers.iter() {
             keys.push(key_of(name.as_bytes(), value));
             keys.push(key_of(name.as_bytes(), &Value::Void));
         }
-        // A repeated header must not multiply the candidates.
         keys.sort_unstable();
-        keys.dedup();
-        let listed = keys.iter().filter_map(|key| self.by_key.get(key));
-        let mut found: SmallVec<u64, 16> = listed.flatten().copied().collect();
+        let mut found = SmallVec::<u64, 16>::new();
+        // Each node to visit, with the message's keys that can continue its path.
+        let mut pending = SmallVec::<(u64, &[u64]), 16>::new();
+        pending.push((ROOT, keys.as_slice()));
+        while let Some((node, mut rest)) = pending.pop() {
+            let listed = self.listed.range((node, 0)..);
+            let listed = listed.take_while(|(at, _)| *at == node);
+            found.extend(listed.map(|(_, sequence)| *sequence));
+            // Each round passes at least one key and one edge, so the shorter list ends the loop.
+            while let Some(&lowest) = rest.first()
+                && let Some((&(parent, key), edge)) = self.edges.range((node, lowest)..).next()
+                && parent == node
+            {
+                let (passed, later) = rest.split_at(rest.partition_point(|other| *other <= key));
+                if passed.last() == Some(&key) {
+                    pending.push((edge.child, later));
+                }
+                rest = later;
+            }
+        }
         found.sort_unstable();
         found.dedup();
         found
     }
 }
 
-/// Returns the keys under which a binding can be listed.
-fn keys_of(rule: &HeadersMatch) -> Vec<u64> {
-    if rule.mode == MatchMode::All && rule.expected.is_empty() {
-        return vec![UNCONDITIONAL];
+/// Returns the paths at which a binding is listed.
+fn paths_of(rule: &HeadersMatch) -> Vec<Vec<u64>> {
+    let keys = distinct_keys(rule.expected.iter());
+    match rule.mode {
+        MatchMode::All => vec![keys],
+        MatchMode::Any => keys.into_iter().map(|key| vec![key]).collect(),
     }
-    let expected = rule.expected.iter();
-    expected
-        .map(|(name, value)| key_of(name.as_bytes(), value))
-        .collect()
 }
 
-/// Returns the same key for values that `same_value` finds equal. A void value, an array and a table
-/// have the key of the name alone.
+/// Returns the keys of a table's entries in ascending order, each one once.
+fn distinct_keys<'a>(entries: impl Iterator<Item = &'a (ShortString, Value)>) -> Vec<u64> {
+    let mut keys = Vec::from_iter(entries.map(|(name, value)| key_of(name.as_bytes(), value)));
+    keys.sort_unstable();
+    keys.dedup();
+    keys
+}
+
+/// Returns the same key for values that `same_value` finds equal. A void value has the key of the
+/// name alone.
 fn key_of(name: &[u8], value: &Value) -> u64 {
     let number = match value {
         Value::Bool(flag) => Some(u64::from(*flag)),
@@ -108,6 +159,11 @@ fn key_of(name: &[u8], value: &Value) -> u64 {
         Value::Decimal { value, .. } => Some(u64::from(*value)),
         // The sign is left out, because 0.0 equals -0.0.
         Value::F32(_) | Value::F64(_) => as_float(value).map(|float| float.abs().to_bits()),
+        Value::Array(items) => {
+            let keys = Vec::from_iter(items.iter().map(|item| key_of(b"", item)));
+            Some(FxBuildHasher.hash_one(keys))
+        }
+        Value::Table(table) => Some(FxBuildHasher.hash_one(distinct_keys(table.iter()))),
         _ => value.as_i64().map(i64::cast_unsigned),
     };
     FxBuildHasher.hash_one((name, number, value.as_bytes()))
@@ -117,8 +173,10 @@ fn key_of(name: &[u8], value: &Value) -> u64 {
 mod tests {
     use amqp::ByteString;
     use proptest::collection::vec;
-    use proptest::prelude::{Strategy, proptest};
+    use proptest::prelude::{Just, Strategy};
+    use proptest::prop_oneof;
     use proptest::sample::select;
+    use proptest::test_runner::TestRunner;
 
     use super::*;
     use crate::ids::QueueId;
@@ -148,8 +206,12 @@ mod tests {
             Value::Array(vec![Value::I8(1)]),
             Value::Array(vec![Value::I64(1)]),
             Value::Table(Table::new()),
+            Value::Table(Table::from_iter([("a", Value::I8(1)), ("b", Value::Void)])),
+            Value::Table(Table::from_iter([("b", Value::Void), ("a", Value::I64(1))])),
         ];
-        let entries = vec((select(vec!["a", "b", "x-c"]), select(values)), 0..4);
+        // Two values are frequent, so that bindings with several headers match too.
+        let values = prop_oneof![Just(Value::Void), Just(Value::I16(1)), select(values)];
+        let entries = vec((select(vec!["a", "b", "x-c"]), values), 0..5);
         entries.prop_map(|entries| entries.into_iter().collect::<Table>())
     }
 
@@ -161,13 +223,18 @@ mod tests {
         })
     }
 
+    /// Adds the bindings one by one. Every third step, and each one after the last, removes one.
     fn check_routes(rules: &[HeadersMatch], messages: &[Table]) {
         let mut table = HeadersTable::default();
-        let mut bound = Vec::from_iter((0_u64..).zip(rules));
-        for &(sequence, rule) in &bound {
-            table.bind(sequence, rule.clone(), queue(sequence));
-        }
-        while !bound.is_empty() {
+        let mut bound = Vec::new();
+        for step in 0..2 * rules.len() {
+            if let Some(rule) = rules.get(step) {
+                table.bind(step as u64, rule.clone(), queue(step as u64));
+                bound.push((step as u64, rule));
+            }
+            if !bound.is_empty() && (step % 3 == 2 || step >= rules.len()) {
+                table.unbind(bound.remove(bound.len() / 3).0);
+            }
             for headers in messages {
                 let mut routed = BindingTargets::new();
                 table.route(Some(headers), &mut routed);
@@ -175,30 +242,53 @@ mod tests {
                 let wanted = Vec::from_iter(matching.map(|(sequence, _)| queue(*sequence)));
                 assert_eq!(routed.into_vec(), wanted);
             }
-            table.unbind(bound.remove(bound.len() / 3).0);
         }
-        assert!(table.by_key.is_empty());
+        assert!(table.edges.is_empty() && table.listed.is_empty());
     }
 
-    proptest! {
-        #[test]
-        fn the_index_routes_like_the_plain_matcher(
-            bound in vec(rules(), 1..50),
-            messages in vec(tables(), 1..20),
-        ) {
+    #[test]
+    fn the_index_routes_like_the_plain_matcher() {
+        let cases = (vec(rules(), 1..60), vec(tables(), 1..10));
+        let checked = TestRunner::deterministic().run(&cases, |(bound, messages)| {
             check_routes(&bound, &messages);
+            Ok(())
+        });
+        checked.unwrap();
+    }
+
+    /// Binds 1,000 tables, and returns the candidates for a message that has the 700th.
+    fn candidates_among(headers: impl Fn(u32) -> Table) -> Vec<u64> {
+        let mut table = HeadersTable::default();
+        for id in 0..1_000_u32 {
+            let rule = HeadersMatch::parse(&headers(id)).unwrap();
+            table.bind(u64::from(id), rule, queue(u64::from(id)));
         }
+        table.candidates(&headers(700)).into_vec()
     }
 
     #[test]
     fn a_header_that_all_bindings_share_does_not_make_them_candidates() {
-        let headers =
-            |id: u32| Table::from_iter([("app", Value::from("shop")), ("id", Value::U32(id))]);
-        let mut table = HeadersTable::default();
-        for id in 0..2_000_u32 {
-            let rule = HeadersMatch::parse(&headers(id)).unwrap();
-            table.bind(u64::from(id), rule, queue(u64::from(id)));
+        let ids: [fn(u32) -> Value; 3] = [
+            Value::U32,
+            |id| Value::Array(vec![Value::U32(id)]),
+            |id| Value::Table(Table::from_iter([("id", Value::U32(id))])),
+        ];
+        for value in ids {
+            let headers = |id| Table::from_iter([("app", Value::from("shop")), ("id", value(id))]);
+            assert_eq!(candidates_among(headers), [700]);
         }
-        assert_eq!(table.candidates(&headers(700)).into_vec(), [0, 700]);
+    }
+
+    #[test]
+    fn headers_with_few_values_select_a_binding_together() {
+        let headers = |id: u32| {
+            let digits = [
+                ("region", id / 100),
+                ("type", id / 10 % 10),
+                ("tenant", id % 10),
+            ];
+            Table::from_iter(digits.map(|(name, digit)| (name, Value::U32(digit))))
+        };
+        assert_eq!(candidates_among(headers), [700]);
     }
 }
