@@ -255,19 +255,32 @@ impl<K: Copy + Ord> Unacked<K> {
         Some(found.tag)
     }
 
-    /// Makes the deliveries that a rolled-back transaction had settled outstanding again.
+    /// Makes the deliveries that a rolled-back transaction had settled outstanding again. Its
+    /// amortised cost depends on their number, and not on that of the other tags.
     // amqp tx.rollback
     pub fn restore(&mut self, unsettled: impl IntoIterator<Item = Unsettled<K>>) {
-        let mut slots: Vec<_> = std::mem::take(&mut self.slots).into();
-        slots.retain(|(_, slot)| *slot != TagState::Settled);
-        self.settled = 0;
-        slots.extend(
-            unsettled
-                .into_iter()
-                .map(|unsettled| (unsettled, TagState::Outstanding)),
-        );
-        slots.sort_by_key(|(unsettled, _)| unsettled.tag);
-        self.slots = slots.into();
+        let tag_of = |(slot, _): &(Unsettled<K>, TagState)| slot.tag;
+        let mut dropped = Vec::new();
+        for delivery in unsettled {
+            let slot = (delivery, TagState::Outstanding);
+            match self.slots.binary_search_by_key(&delivery.tag, tag_of) {
+                Ok(at) => {
+                    self.settled -= usize::from(self.slots[at].1 == TagState::Settled);
+                    self.slots[at] = slot;
+                }
+                Err(_) => dropped.push(slot),
+            }
+        }
+        // A dropped slot belongs before all others, unless `drop_settled` has made a whole pass.
+        let Some(latest) = dropped.iter().map(tag_of).max() else {
+            return;
+        };
+        let earlier = self.slots.partition_point(|slot| tag_of(slot) < latest);
+        dropped.extend(self.slots.drain(..earlier));
+        dropped.sort_by_key(tag_of);
+        for slot in dropped.into_iter().rev() {
+            self.slots.push_front(slot);
+        }
     }
 
     /// Returns the outstanding deliveries that are not withdrawn, in tag order.

@@ -113,6 +113,25 @@ fn memory_is_freed_after_a_burst() {
     assert!(unacked.capacity() <= 512, "{}", unacked.capacity());
 }
 
+#[test]
+fn restored_tags_return_to_their_places_whether_or_not_their_slots_were_dropped() {
+    // The tags are at the front, in between, or so many that their slots are compacted away.
+    let most = Vec::from_iter((2..300).rev().filter(|tag| tag % 10 != 0));
+    for tags in [vec![2, 1, 3], vec![200, 7], vec![1, 300, 8], most] {
+        let mut unacked = out(300);
+        assert_eq!(settle(&mut unacked, 10, false), Ok(vec![10]));
+        let mut resolved = SettledTags::new();
+        for tag in tags {
+            unacked.settle(tag, false, &mut resolved).expect("out");
+        }
+        unacked.restore(resolved.take());
+        assert_eq!(unacked.len(), 299);
+        let all = Vec::from_iter((1..=300).filter(|tag| *tag != 10));
+        assert_eq!(settle(&mut unacked, 300, true), Ok(all));
+        assert!(unacked.is_empty());
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Push(u8),
