@@ -1,5 +1,8 @@
 //! Writes the Prometheus text format. Families appear in the order of their first sample. Each has
 //! one `TYPE` and one `HELP` line, followed by all its samples.
+//!
+//! The crate `prometheus-client` cannot write RabbitMQ's names. It appends `_total` to every
+//! counter, and RabbitMQ has counters without it, such as `rabbitmq_raft_term`.
 // prometheus: exposition formats, text-based format
 
 use std::collections::HashMap;
