@@ -153,7 +153,11 @@ pub fn memory_limit_bytes() -> Option<u64> {
 
 /// Returns how many file descriptors this process has open.
 pub fn open_files() -> Option<u64> {
-    Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
+    // Since Linux 6.2 this is the size of the directory. Listing it costs microseconds per file.
+    match fs::metadata("/proc/self/fd").ok()?.len() {
+        0 => Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64),
+        open => Some(open),
+    }
 }
 
 /// Returns how many threads this process has, where the system reports that.
