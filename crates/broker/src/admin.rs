@@ -69,7 +69,7 @@ pub use self::replicas::{MemberView, ReplicaChangeError};
 pub use self::resize::{ResizeError, ResizeObstacle, ResizeStatus};
 pub use self::route::RoutedQueue;
 pub use self::stream::{BrowseFrom, NamedOffset, StreamMessage, StreamView};
-pub use self::traffic::ExchangePublishes;
+pub use self::traffic::{ExchangePublishes, VhostTraffic};
 pub use self::usage::{Usage, UsageView, VhostUsage};
 pub use crate::base::consent::LossConsent;
 pub use crate::client::connection_state::{INTERNAL_MECHANISM, OPERATOR_MECHANISM};

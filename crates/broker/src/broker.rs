@@ -546,6 +546,9 @@ impl Broker {
         let shared = Arc::new(ConnectionState::new(
             id, options, backend, opened, client, memory,
         ));
+        let index = &context.stats.connection_index;
+        let peer = (!shared.is_internal()).then_some(shared.options.peer);
+        index.add(id, peer, &shared.options.vhost);
         context.connections.insert(id, shared.clone());
         drop(pending);
         shared.record_open(&context.stats);

@@ -102,6 +102,8 @@ impl Session {
         let id = ChannelId(self.node.engine.next_id());
         let bounds = context.flow.options.bounds;
         let channel = Arc::new(ChannelState::new(id, number, self.state.clone(), bounds));
+        let index = &context.stats.connection_index;
+        index.add_channels(self.state.id, self.state.options.peer, 1);
         let mut channels = self.state.channels.lock();
         let place = channels.partition_point(|other| other.id < id);
         channels.insert(place, channel.clone());

@@ -9,6 +9,7 @@ pub(crate) mod audit;
 pub(crate) mod audit_scope;
 pub(crate) mod channel;
 pub(crate) mod client_patterns;
+pub(crate) mod connection_index;
 pub(crate) mod counters;
 pub(crate) mod deaths;
 pub(crate) mod declarations;
@@ -32,6 +33,7 @@ use parking_lot::Mutex;
 use self::audit::AuditTrail;
 use self::audit_scope::AuditScope;
 use self::client_patterns::SharedPatterns;
+use self::connection_index::ConnectionIndex;
 use self::counters::MessageCounters;
 use self::deaths::DeathLog;
 use self::declarations::DifferingDeclarations;
@@ -51,6 +53,7 @@ pub(crate) struct Stats {
     pub(crate) histories: Histories,
     pub(crate) totals: TotalsTable,
     pub(crate) traffic: NodeTraffic,
+    pub(crate) connection_index: ConnectionIndex,
     pub(crate) events: EventBus,
     pub(crate) topology: TopologyFeed,
     pub(crate) audit: AuditTrail,

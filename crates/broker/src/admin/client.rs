@@ -285,6 +285,49 @@ impl Broker {
         connections
     }
 
+    /// Returns the open client connections with this [`ConnectionView::name`], oldest first. Clients
+    /// behind different proxies can share one.
+    pub fn connections_named(&self, name: &str) -> Vec<ConnectionView> {
+        let peer = name.split_once(' ').and_then(|(peer, _)| peer.parse().ok());
+        let index = &self.node().context().stats.connection_index;
+        let ids = peer.map(|peer| index.of_peer(peer)).unwrap_or_default();
+        let views = ids.into_iter().filter_map(|id| self.connection(id));
+        views.filter(|view| view.name() == name).collect()
+    }
+
+    /// Returns the open channels of clients with this [`ChannelView::name`], oldest connection first.
+    pub fn channels_named(&self, name: &str) -> Vec<ChannelView> {
+        let Some((connection, rest)) = name.rsplit_once(" (") else {
+            return Vec::new();
+        };
+        let number: Option<u16> = rest.trim_end_matches(')').parse().ok();
+        let connections = self.connections_named(connection);
+        let channels = connections.iter().flat_map(ConnectionView::channels);
+        channels
+            .filter(|view| Some(view.number()) == number && view.name() == name)
+            .collect()
+    }
+
+    /// Returns the numbers of open client connections and of their channels, without visiting them.
+    pub fn client_counts(&self) -> (usize, usize) {
+        self.node().context().stats.connection_index.counts()
+    }
+
+    /// Counts the open client connections that `is_selected` accepts, and their channels. It is
+    /// given the user's back end and name, and must not call the broker.
+    pub fn count_clients(&self, is_selected: impl Fn(&str, &str) -> bool) -> (usize, usize) {
+        let (mut connections, mut channels) = (0, 0);
+        for session in &self.node().context().connections {
+            if !session.is_internal()
+                && is_selected(session.user_backend, session.options.user.as_str())
+            {
+                connections += 1;
+                channels += session.channels.lock().len();
+            }
+        }
+        (connections, channels)
+    }
+
     /// Returns a connection, if it is open.
     pub fn connection(&self, id: ConnectionId) -> Option<ConnectionView> {
         let session = self.node().context().connections.get(&id)?.value().clone();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use amqp::Table;
 use broker_core::metadata::{QueueId, QueueRecord};
-use broker_core::queue::{Consumer, ConsumerState, ConsumerView, Pause};
+use broker_core::queue::{Consumer, ConsumerId, ConsumerState, ConsumerView, Pause};
 use broker_core::{ConsumerTag, Millis, Refusal, Timestamp};
 use rustc_hash::FxHashMap;
 
@@ -141,35 +141,63 @@ impl Broker {
     /// Returns what this node knows about the consumers of these queues. Those of a queue that this
     /// node leads are in the order in which they subscribed.
     pub fn consumers_of(&self, records: &[Arc<QueueRecord>]) -> Vec<ConsumerSnapshot> {
-        let mut seen = Vec::new();
+        self.selected_consumers(records, |_| true)
+    }
+
+    /// Like [`Broker::consumers_of`], for the consumers whose id `is_selected` accepts.
+    pub fn selected_consumers(
+        &self,
+        records: &[Arc<QueueRecord>],
+        is_selected: impl Fn(u64) -> bool,
+    ) -> Vec<ConsumerSnapshot> {
+        let (engine, mut seen) = (&self.node().engine, Vec::new());
         for record in records {
             if let Some(queue) = self.node().context().queue(record.id) {
-                seen.extend(local_consumers(&self.node().engine, &queue, record));
+                seen.extend(local_consumers(engine, &queue, record, &is_selected));
             }
         }
+        let Some(replication) = self.node().replication.as_deref() else {
+            return seen;
+        };
         // In a cluster, a queue loses its consumers' arguments when its leader changes, so take
         // them from the client's side.
-        let replication = self.node().replication.as_deref();
-        let mut attached = replication
-            .map(|replication| replication.leader_client.attachments().list())
-            .unwrap_or_default();
+        let queues = records.iter().map(|record| record.id);
+        let attachments = replication.leader_client.attachments();
+        let mut attached = attachments.list(queues, &is_selected);
         for consumer in &mut seen {
-            if let Some(own) = attached.remove(&consumer.id) {
-                consumer.info = Some(ConsumerInfo::attached(&self.node().engine, own));
+            if let Some(attachment) = attached.remove(&consumer.id) {
+                consumer.info = Some(ConsumerInfo::attached(engine, attachment));
             }
         }
         let by_id: FxHashMap<QueueId, &Arc<QueueRecord>> =
             records.iter().map(|record| (record.id, record)).collect();
-        let elsewhere = attached.into_iter().filter_map(|(id, own)| {
+        let elsewhere = attached.into_iter().filter_map(|(id, attachment)| {
             Some(ConsumerSnapshot {
                 id,
-                queue: (*by_id.get(&own.queue)?).clone(),
-                info: Some(ConsumerInfo::attached(&self.node().engine, own)),
+                queue: (*by_id.get(&attachment.queue)?).clone(),
+                info: Some(ConsumerInfo::attached(engine, attachment)),
                 status: None,
             })
         });
         seen.extend(elsewhere);
         seen
+    }
+
+    /// Returns what this node knows about the consumers of one of its channels.
+    pub fn consumers_on(&self, channel: &ChannelView) -> Vec<ConsumerSnapshot> {
+        let (node, state) = (self.node(), channel.state());
+        let ids = node.engine.channel_consumers(state);
+        let mut queues = state.deliveries.lock().queues.to_vec();
+        if let Some(replication) = node.replication.as_deref() {
+            queues.extend(replication.leader_client.attachments().queues_of(state));
+        }
+        queues.sort_unstable();
+        queues.dedup();
+        let metadata = self.metadata();
+        let records = queues.into_iter().filter_map(|id| metadata.queue_by_id(id));
+        let records: Vec<_> = records.cloned().collect();
+        drop(metadata);
+        self.selected_consumers(&records, |id| ids.contains(&ConsumerId(id)))
     }
 }
 
@@ -208,17 +236,20 @@ fn local_consumers(
     engine: &Engine,
     queue: &Queue,
     record: &Arc<QueueRecord>,
+    is_selected: &impl Fn(u64) -> bool,
 ) -> Vec<ConsumerSnapshot> {
     let state = &match &queue.role {
         QueueRole::Queue(state) | QueueRole::DelayStore(state, _) => state.lock(),
         QueueRole::Stream(stream) => {
             let readers = stream.readers().into_iter();
             return readers
+                .filter(|reader| is_selected(reader.consumer().id.0))
                 .map(|reader| stream_consumer(engine, &reader, record))
                 .collect();
         }
     };
     let views = state.machine.consumers();
+    let views = views.filter(|view| is_selected(view.consumer.id.0));
     let seen = views.filter_map(|view| {
         let channel = state.clients.channels.get(&view.consumer.channel)?;
         let is_own = !channel.connection.is_remote();

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::base::clock;
 use crate::broker::Broker;
+use crate::client::connection_state::ConnectionState;
 use crate::stats::deaths::OVER_LIMIT_REPORTED_FOR;
 use crate::stats::history::RemovalCause;
 
@@ -33,6 +34,24 @@ pub struct ExchangePublishes {
     pub published: u64,
     /// The unroutable ones that were not returned to their publishers.
     pub dropped: u64,
+}
+
+/// What this node's clients have done in one vhost.
+#[derive(Clone, Copy, Debug)]
+pub struct VhostTraffic {
+    /// See [`Broker::vhost_generations`].
+    pub generation: Option<u64>,
+    /// The message counts since the node started or the vhost was created.
+    pub messages: TrafficCounts,
+    /// The bytes that its open connections have received, and those that they have sent.
+    pub open_bytes: [u64; 2],
+}
+
+/// Adds the message counts of a session's open channels to `sum`.
+fn add_channels(sum: &mut TrafficCounts, session: &ConnectionState) {
+    for channel in session.channels.lock().iter() {
+        *sum += channel.traffic_counts();
+    }
 }
 
 impl Broker {
@@ -71,20 +90,54 @@ impl Broker {
         let (closed, mut total) = self.node().context().stats.traffic.closed_channel_totals();
         let mut by_vhost: HashMap<VhostName, TrafficCounts> = closed.into_iter().collect();
         for session in &self.node().context().connections {
-            let channels = session.channels.lock().clone();
-            for channel in channels {
-                if session.is_vhost_deleted.load(Ordering::Acquire) {
-                    total += channel.traffic_counts();
-                    continue;
-                }
-                let vhost = by_vhost.entry(session.options.vhost.clone()).or_default();
-                *vhost += channel.traffic_counts();
-            }
+            let sum = if session.is_vhost_deleted.load(Ordering::Acquire) {
+                &mut total
+            } else {
+                by_vhost.entry(session.options.vhost.clone()).or_default()
+            };
+            add_channels(sum, session.value());
         }
         for counts in by_vhost.values() {
             total += *counts;
         }
         (by_vhost, total)
+    }
+
+    /// Returns the total of [`Broker::traffic`] alone, which costs less.
+    pub fn total_traffic(&self) -> TrafficCounts {
+        let context = self.node().context();
+        let (closed, mut total) = context.stats.traffic.closed_channel_totals();
+        for (_, counts) in closed {
+            total += counts;
+        }
+        for session in &context.connections {
+            add_channels(&mut total, session.value());
+        }
+        total
+    }
+
+    /// Returns the traffic of one vhost. Visits only its connections.
+    pub fn vhost_traffic(&self, vhost: &VhostName) -> VhostTraffic {
+        let context = self.node().context();
+        let counters = &context.stats.traffic;
+        let mut traffic = VhostTraffic {
+            generation: counters.generations.get(vhost).map(|number| *number),
+            messages: counters.closed_in_vhost(vhost),
+            open_bytes: [0; 2],
+        };
+        for id in context.stats.connection_index.of_vhost(vhost) {
+            let Some(session) = context.connections.get(&id) else {
+                continue;
+            };
+            if !session.is_vhost_deleted.load(Ordering::Acquire) {
+                add_channels(&mut traffic.messages, session.value());
+            }
+            if !session.is_internal() {
+                traffic.open_bytes[0] += session.received().0;
+                traffic.open_bytes[1] += session.options.outbox.sent().bytes;
+            }
+        }
+        traffic
     }
 
     /// Returns a generation number for each vhost created since the node started. A vhost that is

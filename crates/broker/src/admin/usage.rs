@@ -1,11 +1,14 @@
 //! Reports how much of its usage limits the node has used, and changes the disk limits at run time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use broker_core::VhostName;
 use broker_core::flow::DiskLimit;
+use broker_core::metadata::QueueId;
 
 use crate::broker::Broker;
+use crate::queue::Queue;
 use crate::resources::disk_limits::DiskScope;
 
 /// The usage of one resource.
@@ -57,31 +60,15 @@ impl Broker {
     pub fn usage(&self) -> UsageView {
         let node = self.node();
         let (flow, status) = (&node.context().flow, node.context().flow.disk.status());
+        let mut vhosts = self.vhost_limits(|_| true);
+        let (store_bytes, temp_bytes) =
+            self.measure_usage(&mut vhosts, node.engine.stored_queues());
+        let temp_bytes = temp_bytes + flow.parked_bytes().1;
         let of_disk = |scope: DiskScope, used_bytes: u64, limit_bytes: Option<u64>| Usage {
             used_bytes,
             limit_bytes,
             is_reached: status.reached.contains_key(&scope),
         };
-        let mut vhosts = self.vhost_limits();
-        let (mut store_bytes, mut temp_bytes) = (0, flow.parked_bytes().1);
-        for queue in node.engine.stored_queues() {
-            let bytes = queue.disk_bytes(node.context());
-            store_bytes += bytes.store;
-            temp_bytes += bytes.temp;
-            if let Some(vhost) = vhosts.get_mut(&queue.vhost) {
-                vhost.disk.used_bytes += bytes.store + bytes.temp;
-            }
-        }
-        for (name, vhost) in &mut vhosts {
-            let scope = DiskScope::Vhost(name.clone());
-            vhost.disk = of_disk(scope, vhost.disk.used_bytes, vhost.disk.limit_bytes);
-        }
-        for (name, memory) in flow.memory.vhosts() {
-            if let Some(vhost) = vhosts.get_mut(&name) {
-                vhost.memory.used_bytes = memory.pool.meter.used();
-                vhost.memory.is_reached = memory.pool.is_full();
-            }
-        }
         UsageView {
             memory: Usage {
                 used_bytes: flow.alarms.memory_used(),
@@ -94,12 +81,60 @@ impl Broker {
         }
     }
 
-    /// Returns every vhost with its limits, and without its usage.
-    fn vhost_limits(&self) -> BTreeMap<VhostName, VhostUsage> {
+    /// Returns the usage of one vhost, if it exists. Locks only its queues.
+    pub fn vhost_usage(&self, name: &VhostName) -> Option<VhostUsage> {
+        let node = self.node();
+        let ids: Vec<QueueId> = {
+            let metadata = node.engine.metadata.read();
+            let vhost = metadata.vhost(name).ok()?;
+            let exchanges = vhost.exchanges();
+            let stores = exchanges.filter_map(|exchange| exchange.record().delay_store);
+            vhost.queues().map(|queue| queue.id).chain(stores).collect()
+        };
+        let queues = ids.into_iter().filter_map(|id| node.context().queue(id));
+        let mut vhosts = self.vhost_limits(|vhost| vhost == name);
+        self.measure_usage(&mut vhosts, node.engine.stored_among(queues));
+        vhosts.remove(name)
+    }
+
+    /// Fills in the usage of these vhosts. Returns the queues' persistent and temporary bytes.
+    fn measure_usage(
+        &self,
+        vhosts: &mut BTreeMap<VhostName, VhostUsage>,
+        queues: impl Iterator<Item = Arc<Queue>>,
+    ) -> (u64, u64) {
+        let context = self.node().context();
+        let (mut store_bytes, mut temp_bytes) = (0, 0);
+        for queue in queues {
+            let bytes = queue.disk_bytes(context);
+            store_bytes += bytes.store;
+            temp_bytes += bytes.temp;
+            if let Some(vhost) = vhosts.get_mut(&queue.vhost) {
+                vhost.disk.used_bytes += bytes.store + bytes.temp;
+            }
+        }
+        let status = context.flow.disk.status();
+        for (name, vhost) in vhosts.iter_mut() {
+            vhost.disk.is_reached = status.reached.contains_key(&DiskScope::Vhost(name.clone()));
+        }
+        for (name, memory) in context.flow.memory.vhosts() {
+            if let Some(vhost) = vhosts.get_mut(&name) {
+                vhost.memory.used_bytes = memory.pool.meter.used();
+                vhost.memory.is_reached = memory.pool.is_full();
+            }
+        }
+        (store_bytes, temp_bytes)
+    }
+
+    /// Returns the selected vhosts with their limits, and without their usage.
+    fn vhost_limits(
+        &self,
+        is_selected: impl Fn(&VhostName) -> bool,
+    ) -> BTreeMap<VhostName, VhostUsage> {
         let metadata = self.node().engine.metadata.read();
         let disk_limits: BTreeMap<&VhostName, u64> = metadata.disk_limits().collect();
         let mut vhosts = BTreeMap::new();
-        for vhost in metadata.vhosts() {
+        for vhost in metadata.vhosts().filter(|vhost| is_selected(vhost.name())) {
             let (name, mut usage) = (vhost.name(), VhostUsage::default());
             // To a memory meter, 0 means no limit.
             usage.memory.limit_bytes = metadata.memory_limit(name).filter(|limit| *limit > 0);

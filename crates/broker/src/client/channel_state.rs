@@ -366,6 +366,8 @@ impl ChannelState {
         self.publish_closed(stats);
         self.record_publishes(stats);
         let session = &self.connection;
+        let index = &stats.connection_index;
+        index.add_channels(session.id, session.options.peer, -1);
         stats.traffic.channel_closed(ClosedChannel {
             vhost: &session.options.vhost,
             is_vhost_deleted: &session.is_vhost_deleted,

@@ -409,8 +409,10 @@ impl ConnectionState {
         }
     }
 
-    /// Counts and reports the end of the connection, unless it is internal.
+    /// Removes the connection from the index. Counts and reports its end, unless it is internal.
     pub(crate) fn record_close(&self, stats: &Stats) {
+        let index = &stats.connection_index;
+        index.remove(self.id, self.options.peer, &self.options.vhost);
         if self.is_internal() {
             return;
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, ReturnCause};
+use broker_core::queue::{ConsumerId, EntryId, ReturnCause};
 use rustc_hash::FxHashSet;
 
 use super::{Engine, PendingDeletion};
@@ -105,6 +105,11 @@ impl Engine {
 
     /// Counts a channel's consumers, on both local and remote queues.
     pub(crate) fn channel_consumer_count(&self, channel: &ChannelState) -> usize {
+        self.channel_consumers(channel).len()
+    }
+
+    /// Returns a channel's consumers, on both local and remote queues.
+    pub(crate) fn channel_consumers(&self, channel: &ChannelState) -> FxHashSet<ConsumerId> {
         let queues = channel.deliveries.lock().queues.to_vec();
         let mut consumers = FxHashSet::default();
         for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
@@ -116,6 +121,6 @@ impl Engine {
         if let Some(cluster) = self.cluster() {
             consumers.extend(cluster.attached_consumers(channel));
         }
-        consumers.len()
+        consumers
     }
 }

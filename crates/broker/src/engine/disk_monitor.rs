@@ -131,7 +131,15 @@ impl Engine {
 
     /// Returns the queues that this node stores, including the stores of delayed exchanges.
     pub(crate) fn stored_queues(&self) -> impl Iterator<Item = Arc<Queue>> {
-        let (groups, queues) = (self.own_groups(), self.context.queues.iter());
+        self.stored_among(self.context.queues.iter())
+    }
+
+    /// Returns those of these queues that this node stores.
+    pub(crate) fn stored_among(
+        &self,
+        queues: impl Iterator<Item = Arc<Queue>>,
+    ) -> impl Iterator<Item = Arc<Queue>> {
+        let groups = self.own_groups();
         queues.filter(move |queue| is_stored_here(queue, &groups))
     }
 

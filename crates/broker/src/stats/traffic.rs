@@ -451,6 +451,12 @@ impl NodeTraffic {
         }
     }
 
+    /// Returns the totals of a vhost's closed channels.
+    pub(crate) fn closed_in_vhost(&self, vhost: &VhostName) -> TrafficCounts {
+        let counts = self.closed_by_vhost.get(vhost);
+        counts.map_or_else(TrafficCounts::default, |counts| *counts)
+    }
+
     /// Returns the totals of closed channels: for each existing vhost, and for all deleted vhosts
     /// together.
     pub(crate) fn closed_channel_totals(&self) -> (Vec<(VhostName, TrafficCounts)>, TrafficCounts) {

@@ -1,5 +1,6 @@
 //! Selects connections by their user, on this node and in queries to other nodes.
 
+use broker::Broker;
 use broker::admin::ConnectionView;
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,14 @@ impl ClientFilter {
 
     pub(crate) fn matches(&self, connection: &ConnectionView) -> bool {
         self.matches_user(connection.user_backend(), connection.user().as_str())
+    }
+
+    /// Returns the numbers of this node's selected connections and of their channels.
+    pub(crate) fn count(&self, broker: &Broker) -> (usize, usize) {
+        if self.user.is_none() && self.owner.is_none() {
+            return broker.client_counts();
+        }
+        broker.count_clients(|backend, user| self.matches_user(backend, user))
     }
 
     fn matches_user(&self, backend: &str, user: &str) -> bool {

@@ -108,11 +108,17 @@ pub(crate) fn local_rows(
     let mut rows = Vec::new();
     match selection {
         TrafficSelection::Total(vhosts) => {
-            let mut total = node_traffic(api, HistoryRanges::of_node(api, query)?);
-            if let Some(vhosts) = vhosts {
-                (total.messages, total.lengths) = Default::default();
-                for_each_vhost(api, vhosts, histories, |_, traffic| total.add(&traffic));
+            let of_node = HistoryRanges::of_node(api, query)?;
+            let mut total = Traffic::default();
+            match vhosts {
+                Some(vhosts) => {
+                    for_each_vhost(api, vhosts, histories, |_, traffic| total.add(&traffic));
+                }
+                None => total = node_traffic(api, of_node),
             }
+            let churn = churn_values(&api.broker().churn());
+            let series = Readings::of(Some(api.statistics().lock().churn()), of_node.messages);
+            total.churn = series.with_values(&churn);
             rows.push(((None, None), total));
         }
         TrafficSelection::Vhosts(vhosts) => {
@@ -136,15 +142,13 @@ pub(crate) fn local_rows(
 }
 
 fn node_traffic(api: &Api, histories: HistoryRanges) -> Traffic {
-    let counters = traffic_values(&api.broker().traffic().1, &QueueCounts::default());
-    let churn = churn_values(&api.broker().churn());
+    let counters = traffic_values(&api.broker().total_traffic(), &QueueCounts::default());
     let statistics = api.statistics().lock();
     let series = Some(statistics.node());
     Traffic {
         messages: Readings::of(series, histories.messages).with_values(&counters),
-        data: Readings::default(),
-        churn: Readings::of(Some(statistics.churn()), histories.messages).with_values(&churn),
         lengths: Readings::of(series, histories.lengths),
+        ..Traffic::default()
     }
 }
 
@@ -154,19 +158,10 @@ fn for_each_vhost(
     histories: HistoryRanges,
     mut visit: impl FnMut(&VhostName, Traffic),
 ) {
-    let generations = api.broker().vhost_generations();
-    let (by_vhost, _) = api.broker().traffic();
-    let mut open_bytes: HashMap<VhostName, [u64; 2]> = HashMap::new();
-    for connection in api.broker().connections() {
-        let [received, sent] = open_bytes.entry(connection.vhost().clone()).or_default();
-        *received += connection.received().0;
-        *sent += connection.sent().bytes;
-    }
     for vhost in vhosts {
-        let key = (vhost.clone(), generations.get(vhost).copied());
-        let counts = by_vhost.get(vhost).copied().unwrap_or_default();
-        let counters = traffic_values(&counts, &QueueCounts::default());
-        let bytes = open_bytes.get(vhost).copied().unwrap_or_default();
+        let counted = api.broker().vhost_traffic(vhost);
+        let (key, bytes) = ((vhost.clone(), counted.generation), counted.open_bytes);
+        let counters = traffic_values(&counted.messages, &QueueCounts::default());
         let statistics = api.statistics().lock();
         let (series, data) = (statistics.vhost(&key), statistics.vhost_data(&key));
         let traffic = Traffic {

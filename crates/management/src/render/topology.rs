@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use broker::admin::{GroupView, QueueView, UsageView, persistent};
+use broker::admin::{GroupView, QueueView, VhostUsage, persistent};
 use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
@@ -374,7 +374,7 @@ pub(crate) fn vhost(
     metadata: &Metadata,
     vhost: &metadata::Vhost,
     traffic: &ClusterTraffic,
-    usage: &UsageView,
+    usage: Option<&VhostUsage>,
     histories: HistoryRanges,
 ) -> Vhost {
     let record = vhost.record();
@@ -413,11 +413,7 @@ pub(crate) fn vhost(
         messages_ready_details: length(READY),
         messages_unacknowledged: totals.unacked,
         messages_unacknowledged_details: length(UNACKED),
-        usage: usage
-            .vhosts
-            .get(vhost.name())
-            .map(vhost_usage)
-            .unwrap_or_default(),
+        usage: usage.map(vhost_usage).unwrap_or_default(),
         message_stats: stats::message_stats(&traffic.messages, histories.messages),
         recv_oct: Some(traffic.data.value(RECEIVED)),
         recv_oct_details: Some(traffic.data.details(RECEIVED, histories.data_rates)),

@@ -14,7 +14,7 @@ use crate::access::{Caller, ClientFilter};
 use crate::base::blocking::run_blocking;
 use crate::base::time::now_ms;
 use crate::cluster::peers::queries;
-use crate::cluster::peers::{self, ConsumerFilter, Replies};
+use crate::cluster::peers::{self, Replies};
 use crate::error::{ApiError, Result};
 use crate::http::history_ranges::{HISTORY_QUERY, HistoryRanges};
 use crate::http::list::ListQuery;
@@ -109,9 +109,8 @@ pub(crate) fn local_connections(
 /// Renders the connection with this name, if it is on this node.
 pub(crate) fn local_connection(api: &Api, name: &str, query: &ListQuery) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
-    let views = api.broker().connections().into_iter();
+    let views = api.broker().connections_named(name).into_iter();
     views
-        .filter(|view| view.name() == name)
         .map(|view| render::json(&render::connection(api, &view, histories)))
         .collect()
 }
@@ -289,8 +288,8 @@ async fn find_connection(
     query: &ListQuery,
     required: Required,
 ) -> Result<ClientRow<ConnectionView>> {
-    let mut views = api.broker().connections().into_iter();
-    let row = match views.find(|view| view.name() == name) {
+    let local = api.broker().connections_named(name).into_iter().next();
+    let row = match local {
         Some(view) => ClientRow::Local(name.to_owned(), view),
         None => {
             let question = queries::Connection {
@@ -352,8 +351,7 @@ fn reason(headers: &HeaderMap) -> String {
 
 /// Closes a connection of this node.
 pub(crate) async fn close_local(api: &Api, name: &str, reason: &str) {
-    let mut views = api.broker().connections();
-    views.retain(|view| view.name() == name);
+    let views = api.broker().connections_named(name);
     close(api, &views, reason).await;
 }
 
@@ -530,8 +528,8 @@ async fn channel(
             only_row(peers::ask_all(&api, question).await, Required::Reachable)?
         }
     };
-    let mut consumers = consumers::all(&api, ConsumerFilter::default()).await?;
-    consumers.retain(|consumer| consumer.channel_details.name == name);
+    let vhost = rendered["vhost"].as_str().unwrap_or_default();
+    let consumers = consumers::of_channel(&api, vhost, &name).await?;
     rendered["consumer_details"] = render::json(&consumers);
     Ok(query.respond_one(rendered))
 }
@@ -543,9 +541,8 @@ pub(crate) fn local_channel(
     name: &str,
     query: &ListQuery,
 ) -> Vec<Value> {
-    let local = local_views(api, clients);
-    let mut local = local.iter().flat_map(ConnectionView::channels);
-    let found = local.find(|view| view.name() == name);
+    let mut named = api.broker().channels_named(name).into_iter();
+    let found = named.find(|view| clients.matches(&view.connection()));
     let rendered = found.map(|view| {
         let histories = HistoryRanges::of(api, query).unwrap_or_default();
         let mut rendered = render::channel(api, &view, histories);

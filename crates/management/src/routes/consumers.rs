@@ -82,18 +82,37 @@ impl ConsumerReport {
     }
 }
 
-/// Returns this node's reports on the consumers of the selected queues.
+/// Returns this node's reports on the selected consumers.
+// The instruction counts find this function by its name.
+#[inline(never)]
 pub(crate) fn local_reports(api: &Api, which: &ConsumerFilter) -> Vec<ConsumerReport> {
-    let seen = api.broker().consumers_of(&which.records(api));
+    let seen = which.consumers(api);
     seen.iter()
         .map(|snapshot| ConsumerReport::of(snapshot, api.node()))
         .collect()
 }
 
-/// Returns the consumers of the selected queues, from all nodes.
+/// Returns the selected consumers, from all nodes.
 pub(super) async fn all(api: &Api, which: ConsumerFilter) -> Result<Vec<Consumer>> {
     let numbered = all_with_ids(api, which).await?.into_iter();
     Ok(numbered.map(|(_, consumer)| consumer).collect())
+}
+
+/// Returns the consumers of the channel with this name.
+pub(super) async fn of_channel(api: &Api, vhost: &str, name: &str) -> Result<Vec<Consumer>> {
+    let mut found = all_with_ids(api, ConsumerFilter::of_channel(vhost, name)).await?;
+    found.retain(|(_, consumer)| consumer.channel_details.name == name);
+    if api.broker().cluster_node().is_some() && !found.is_empty() {
+        // Only the channel's node has reported them, and the leaders of their queues know more.
+        let ids = found.iter().map(|(id, _)| *id).collect();
+        let queues = found
+            .iter()
+            .map(|(_, row)| row.queue.name.clone())
+            .collect();
+        found = all_with_ids(api, ConsumerFilter::of_ids(vhost, ids, queues)).await?;
+        found.retain(|(_, consumer)| consumer.channel_details.name == name);
+    }
+    Ok(found.into_iter().map(|(_, consumer)| consumer).collect())
 }
 
 /// Like [`all`], with each consumer's id.
@@ -156,10 +175,6 @@ async fn consumers_of_vhost(
 ) -> Result<Response> {
     let name = VhostName::new(vhost);
     caller.check_vhost_visible(&api.broker().metadata(), &name)?;
-    let which = ConsumerFilter {
-        vhost: Some(name.to_string()),
-        queue: None,
-    };
-    let rows = all(&api, which).await?;
+    let rows = all(&api, ConsumerFilter::of_vhost(name.as_str())).await?;
     run_blocking(move || Ok(query.respond_unpaged(rows, render::json))).await
 }

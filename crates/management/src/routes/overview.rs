@@ -178,12 +178,10 @@ fn cluster_tags(api: &Api) -> Value {
 
 /// Returns this node's part of the overview, with the clients of one user or of all.
 pub(crate) fn local_summary(api: &Api, clients: &ClientFilter) -> NodeSummary {
-    let connections = api.broker().connections().into_iter();
-    let own = connections.filter(|view| clients.matches(view));
-    let channels: Vec<usize> = own.map(|view| view.channel_count()).collect();
+    let (connections, channels) = clients.count(api.broker());
     NodeSummary {
-        connections: channels.len(),
-        channels: channels.iter().sum(),
+        connections,
+        channels,
         listeners: listeners(api),
     }
 }

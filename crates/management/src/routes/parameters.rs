@@ -65,9 +65,15 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
-/// Returns all parameters of a vhost, including its limits and operator policies. The shovels and
-/// upstreams of the configuration are left out, and so are the passwords that the caller may not read.
-fn of_vhost(api: &Api, caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
+/// Returns the parameters of a vhost, including its limits and operator policies, whose component and
+/// name `is_selected` accepts. The shovels and upstreams of the configuration are left out, and so are
+/// the passwords that the caller may not read.
+fn of_vhost(
+    api: &Api,
+    caller: &Caller,
+    vhost: &Vhost,
+    is_selected: impl Fn(&str, &str) -> bool,
+) -> Vec<Parameter> {
     let parameter = |component: &str, name: &str, value| Parameter {
         value,
         vhost: vhost.name().to_string(),
@@ -75,14 +81,17 @@ fn of_vhost(api: &Api, caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
         name: name.to_owned(),
         origin: None,
     };
-    let limits = (!vhost.limits().is_empty()).then(|| {
+    let has_limits = !vhost.limits().is_empty() && is_selected(VHOST_LIMITS, VHOST_LIMITS_NAME);
+    let limits = has_limits.then(|| {
         parameter(
             VHOST_LIMITS,
             VHOST_LIMITS_NAME,
             json!(render::limits(vhost.limits())),
         )
     });
-    let policies = vhost.policies(PolicyScope::Operator).iter().map(|policy| {
+    let policies = vhost.policies(PolicyScope::Operator).iter();
+    let policies = policies.filter(|policy| is_selected(OPERATOR_POLICY, &policy.name));
+    let policies = policies.map(|policy| {
         let rendered = render::policy(vhost.name(), policy);
         let value = json!({
             "pattern": rendered.pattern,
@@ -93,17 +102,16 @@ fn of_vhost(api: &Api, caller: &Caller, vhost: &Vhost) -> Vec<Parameter> {
         parameter(OPERATOR_POLICY, &policy.name, value)
     });
     let editor = links::editor(api, caller);
-    let own = vhost.parameters().filter(|own| !own.author.is_file());
-    own.map(|own| {
-        parameter(
-            &own.component,
-            &own.name,
-            render::policy_value(&editor.view(own)),
-        )
-    })
-    .chain(limits)
-    .chain(policies)
-    .collect()
+    let stored = vhost.parameters();
+    stored
+        .filter(|stored| !stored.author.is_file() && is_selected(&stored.component, &stored.name))
+        .map(|stored| {
+            let value = render::policy_value(&editor.view(stored));
+            parameter(&stored.component, &stored.name, value)
+        })
+        .chain(limits)
+        .chain(policies)
+        .collect()
 }
 
 /// Returns the shovels and upstreams that files define in a vhost.
@@ -150,7 +158,7 @@ fn list_visible(
         .filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
     let has_file_links = query.is_on("file_links");
     let all = seen.flat_map(|vhost| {
-        let mut found = of_vhost(api, caller, vhost);
+        let mut found = of_vhost(api, caller, vhost, |_, _| true);
         if has_file_links {
             found.extend(file_links(caller, vhost));
         }
@@ -168,7 +176,7 @@ async fn list_of_vhost(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &vhost)?;
-    let all = of_vhost(&api, &caller, metadata.vhost(&vhost)?).into_iter();
+    let all = of_vhost(&api, &caller, metadata.vhost(&vhost)?, |_, _| true).into_iter();
     let rows = all.filter(|parameter| parameter.component == component);
     Ok(query.respond_unpaged(rows.collect(), render::json))
 }
@@ -182,8 +190,9 @@ async fn one(
     let vhost = VhostName::new(vhost);
     let metadata = api.broker().metadata();
     caller.check_vhost_access(&metadata, &vhost)?;
-    let mut all = of_vhost(&api, &caller, metadata.vhost(&vhost)?).into_iter();
-    let found = all.find(|parameter| parameter.component == component && parameter.name == name);
+    let is_named = |of: &str, named: &str| of == component && named == name;
+    let selected = of_vhost(&api, &caller, metadata.vhost(&vhost)?, is_named);
+    let found = selected.into_iter().next();
     Ok(query.respond_one(render::json(&found.ok_or(ApiError::ObjectNotFound)?)))
 }
 

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use broker::admin::UsageView;
+use broker::admin::VhostUsage;
 use broker_core::VhostName;
 use broker_core::definitions::{parse_default_queue_type, parse_tags};
 use broker_core::metadata::{MetadataChange, VhostRecord};
@@ -68,7 +68,8 @@ async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Resul
             names,
             |name| name.as_str(),
             |name| {
-                let rendered = render_vhost(&api, name, &traffic, &usage, histories);
+                let usage = usage.vhosts.get(name);
+                let rendered = render_vhost(&api, name, &traffic, usage, histories);
                 // The vhost was deleted while the list was being rendered.
                 rendered.unwrap_or_else(|| json!({"name": name.as_str()}))
             },
@@ -86,7 +87,8 @@ async fn one(
     let histories = HistoryRanges::of(&api, &query)?;
     let selection = TrafficSelection::Vhosts(vec![name.clone()]);
     let traffic = ClusterTraffic::gather(&api, selection, &query).await?;
-    let rendered = render_vhost(&api, &name, &traffic, &api.broker().usage(), histories);
+    let usage = api.broker().vhost_usage(&name);
+    let rendered = render_vhost(&api, &name, &traffic, usage.as_ref(), histories);
     Ok(query.respond_one(rendered.ok_or(ApiError::ObjectNotFound)?))
 }
 
@@ -94,7 +96,7 @@ fn render_vhost(
     api: &Api,
     name: &VhostName,
     traffic: &ClusterTraffic,
-    usage: &UsageView,
+    usage: Option<&VhostUsage>,
     histories: HistoryRanges,
 ) -> Option<Value> {
     let metadata = api.broker().metadata();

@@ -72,6 +72,27 @@ async fn all_connections_of_a_user_are_closed_at_once() {
 }
 
 #[tokio::test]
+async fn the_overview_stops_counting_a_closed_connection_and_its_channels_at_once() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let counts = async || {
+        let overview = admin.get_json("/api/overview").await;
+        let totals = &overview["object_totals"];
+        json!([totals["connections"], totals["channels"]])
+    };
+    let (leaves, stays) = (server.connect(40_001), server.connect(40_002));
+    let _open = [&leaves, &stays].map(|session| session.open_channel(1).expect("a channel"));
+    let second = stays.open_channel(2).expect("a channel");
+    assert_eq!(counts().await, json!([2, 3]));
+    second.close().await;
+    assert_eq!(counts().await, json!([2, 2]));
+    admin.remove(&format!("/api/connections/{NAME}")).await;
+    assert_eq!(counts().await, json!([1, 1]));
+    leaves.close().await;
+    assert_eq!(counts().await, json!([1, 1]));
+}
+
+#[tokio::test]
 async fn a_user_sees_only_his_own_connections() {
     let server = TestServer::start().await;
     let _session = server.connect(40_001);
