@@ -124,33 +124,38 @@ async fn all_metrics(
 ) -> Result<Response> {
     render_metrics(api, audience, endpoint, move |api, out| {
         let scope = Scope::everything(grouping);
-        let scan = scope.scan(api.broker());
-        totals::write(api, scan, out);
-        node::write(api, out);
-        reload::write(api, out);
-        problems::write(api, &scope, out);
-        queues::write_all(api, &scope, out);
-        if !scope.is_aggregated() {
-            queues::write_info(api, &scope, out);
-        }
-        channels::write_all(api, &scope, out);
-        exchanges::write_all(api, &scope, out);
-        totals::write_global(api, scan, out);
-        extensions::write_ages(api, &scope, out);
-        extensions::write_flow(api, out);
-        storage::write(api, out);
-        storage::write_logs(api, &scope, out);
-        streams::write(api, &scope, out);
-        streams::write_segments(api, &scope, out);
-        streams::write_consumer_lag(api, &scope, out);
-        incidents::write(api, &scope, out);
-        links::write(api, &scope, out);
-        consumers::write(api, &scope, out);
-        flow::write_queues(api, &scope, out);
-        flow::write_meters(api, out);
-        usage::write(api, out);
+        write_all_metrics(api, &scope, out);
     })
     .await
+}
+
+// The instruction counts find this function by its name.
+#[inline(never)]
+fn write_all_metrics(api: &Api, scope: &Scope, out: &mut Exposition) {
+    totals::write(api, scope, out);
+    node::write(api, out);
+    reload::write(api, out);
+    problems::write(api, scope, out);
+    queues::write_all(api, scope, out);
+    if !scope.is_aggregated() {
+        queues::write_info(api, scope, out);
+    }
+    channels::write_all(api, scope, out);
+    exchanges::write_all(api, scope, out);
+    totals::write_global(api, scope, out);
+    extensions::write_ages(api, scope, out);
+    extensions::write_flow(api, out);
+    storage::write(api, out);
+    storage::write_logs(api, scope, out);
+    streams::write(api, scope, out);
+    streams::write_segments(api, scope, out);
+    streams::write_consumer_lag(api, scope, out);
+    incidents::write(api, scope, out);
+    links::write(api, scope, out);
+    consumers::write(api, scope, out);
+    flow::write_queues(api, scope, out);
+    flow::write_meters(api, out);
+    usage::write(api, out);
 }
 
 /// Writes some metrics of the objects of a scope.

@@ -73,7 +73,7 @@ const SOCKETS: &[Metric<SocketCounts>] = &[
 
 /// A snapshot of a channel's gauges.
 struct ChannelMetrics {
-    name: String,
+    view: ChannelView,
     consumers: u64,
     unacked: u64,
     unconfirmed: u64,
@@ -84,11 +84,11 @@ struct ChannelMetrics {
 
 impl Labelled for ChannelMetrics {
     fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
-        write(&[("channel", &self.name)]);
+        write(&[("channel", &self.view.name())]);
     }
 }
 
-/// A channel's traffic with one queue or one exchange, or in total.
+/// A channel's traffic with one queue or one exchange, or the total of all channels.
 struct LabelledTraffic {
     labels: Vec<(&'static str, String)>,
     traffic: TrafficCounts,
@@ -103,10 +103,14 @@ impl Labelled for LabelledTraffic {
 }
 
 impl LabelledTraffic {
-    fn total(view: &ChannelView) -> Self {
+    fn total(channels: &[ChannelView]) -> Self {
+        let mut traffic = TrafficCounts::default();
+        for view in channels {
+            traffic += view.traffic();
+        }
         Self {
-            labels: vec![("channel", view.name())],
-            traffic: view.traffic(),
+            labels: Vec::new(),
+            traffic,
         }
     }
 
@@ -166,34 +170,21 @@ impl QueueNames {
 
 /// A snapshot of a connection's metrics.
 struct ConnectionMetrics {
-    name: String,
+    view: ConnectionView,
     channels: u64,
-    socket_counts: SocketCounts,
     pending_bytes: u64,
 }
 
 impl Labelled for ConnectionMetrics {
     // rabbitmq: the label of connections is called channel
     fn with_labels(&self, write: impl FnOnce(Labels<'_>)) {
-        write(&[("channel", &self.name)]);
+        write(&[("channel", &self.view.name())]);
     }
-}
-
-fn connections(api: &Api, scope: &Scope) -> Vec<ConnectionView> {
-    let mut connections = api.broker().connections();
-    connections.retain(|connection| scope.has_vhost(connection.vhost()));
-    connections
-}
-
-fn channels(api: &Api, scope: &Scope) -> Vec<ChannelView> {
-    let connections = connections(api, scope);
-    let views = connections.iter().flat_map(ConnectionView::channels);
-    views.collect()
 }
 
 fn channel_metrics(api: &Api, view: &ChannelView) -> ChannelMetrics {
     ChannelMetrics {
-        name: view.name(),
+        view: view.clone(),
         consumers: api.broker().consumer_count(view) as u64,
         unacked: view.unacked(),
         unconfirmed: view.unconfirmed(),
@@ -204,54 +195,45 @@ fn channel_metrics(api: &Api, view: &ChannelView) -> ChannelMetrics {
 }
 
 pub(super) fn write_all(api: &Api, scope: &Scope, out: &mut Exposition) {
-    let channels = channels(api, scope);
-    add_channel_gauges(api, &channels, scope, out);
-    add_exchange_traffic(&channels, scope, out);
+    let channels = scope.channels(api.broker());
+    write_channels(api, scope, out);
     if scope.is_aggregated() {
-        scope.write(out, DELIVERIES, &total_traffic(&channels))
+        let total = [LabelledTraffic::total(channels)];
+        scope.write(out, PUBLISHES, &total);
+        scope.write(out, DELIVERIES, &total);
     } else {
+        write_exchange_traffic(api, scope, out);
         let names = QueueNames::in_scope(api, scope);
-        add_queue_traffic(&channels, &names, scope, out);
-        add_routed_traffic(&channels, &names, scope, out);
+        add_queue_traffic(channels, &names, scope, out);
+        add_routed_traffic(channels, &names, scope, out);
     }
     write_connections(api, scope, out);
 }
 
 pub(super) fn write_channels(api: &Api, scope: &Scope, out: &mut Exposition) {
-    add_channel_gauges(api, &channels(api, scope), scope, out);
+    let views = scope.channels(api.broker()).iter();
+    let channels: Vec<_> = views.map(|view| channel_metrics(api, view)).collect();
+    scope.write(out, GAUGES, &channels);
 }
 
+/// Writes each channel's publish counters, by exchange.
 pub(super) fn write_exchange_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
-    add_exchange_traffic(&channels(api, scope), scope, out);
+    let views = scope.channels(api.broker()).iter();
+    let traffic: Vec<_> = views.flat_map(LabelledTraffic::by_exchange).collect();
+    scope.write(out, PUBLISHES, &traffic);
 }
 
 /// Writes each channel's delivery counters, by queue.
 pub(super) fn write_queue_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
     let names = QueueNames::in_scope(api, scope);
-    add_queue_traffic(&channels(api, scope), &names, scope, out);
+    add_queue_traffic(scope.channels(api.broker()), &names, scope, out);
 }
 
 /// Writes the messages routed from each channel through each exchange to each queue. The `queues`
 /// module writes the aggregated form.
 pub(super) fn write_routed_traffic(api: &Api, scope: &Scope, out: &mut Exposition) {
     let names = QueueNames::in_scope(api, scope);
-    add_routed_traffic(&channels(api, scope), &names, scope, out);
-}
-
-fn total_traffic(channels: &[ChannelView]) -> Vec<LabelledTraffic> {
-    channels.iter().map(LabelledTraffic::total).collect()
-}
-
-fn add_exchange_traffic(channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
-    let traffic = if scope.is_aggregated() {
-        total_traffic(channels)
-    } else {
-        channels
-            .iter()
-            .flat_map(LabelledTraffic::by_exchange)
-            .collect()
-    };
-    scope.write(out, PUBLISHES, &traffic);
+    add_routed_traffic(scope.channels(api.broker()), &names, scope, out);
 }
 
 fn add_queue_traffic(
@@ -294,22 +276,13 @@ fn add_routed_traffic(
     }
 }
 
-fn add_channel_gauges(api: &Api, channels: &[ChannelView], scope: &Scope, out: &mut Exposition) {
-    let channels: Vec<_> = channels
-        .iter()
-        .map(|view| channel_metrics(api, view))
-        .collect();
-    scope.write(out, GAUGES, &channels);
-}
-
 pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) {
-    let views = connections(api, scope);
+    let views = scope.connections(api.broker());
     let connections: Vec<_> = views
         .iter()
         .map(|view| ConnectionMetrics {
-            name: view.name(),
+            view: view.clone(),
             channels: view.channel_count() as u64,
-            socket_counts: socket_counts(view),
             pending_bytes: view.sent().pending_bytes,
         })
         .collect();
@@ -321,7 +294,7 @@ pub(super) fn write_connections(api: &Api, scope: &Scope, out: &mut Exposition) 
         return;
     }
     for connection in &connections {
-        let counts = &connection.socket_counts;
+        let counts = &socket_counts(&connection.view);
         connection.with_labels(|labels| out.add_table(prefix, SOCKETS, labels, counts));
     }
 }

@@ -149,7 +149,7 @@ fn add_publish_counters(
     }
     // The totals include deleted exchanges.
     let (past, _) = api.broker().traffic_of_deleted_exchanges();
-    let (_, traffic) = api.broker().traffic();
+    let traffic = scope.traffic(api.broker());
     let published: u64 = exchanges.iter().map(|one| one.counts.published).sum();
     let totals = PublishCounts {
         published: past + published,

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::iter::Sum;
 
 use broker::Broker;
-use broker::admin::{QueueScan, QueueView};
+use broker::admin::{ChannelView, ConnectionView, QueueScan, QueueView, TrafficCounts};
 use broker_core::VhostName;
 
 use super::exposition::{Exposition, Labels, MetricValue};
@@ -31,6 +31,9 @@ pub(super) struct Scope {
     /// The result of `queues::views`, which many families need.
     pub(super) views: OnceCell<Vec<QueueView>>,
     scan: OnceCell<QueueScan>,
+    connections: OnceCell<Vec<ConnectionView>>,
+    channels: OnceCell<Vec<ChannelView>>,
+    traffic: OnceCell<TrafficCounts>,
 }
 
 impl Scope {
@@ -41,6 +44,9 @@ impl Scope {
             queue,
             views: OnceCell::new(),
             scan: OnceCell::new(),
+            connections: OnceCell::new(),
+            channels: OnceCell::new(),
+            traffic: OnceCell::new(),
         }
     }
 
@@ -51,6 +57,28 @@ impl Scope {
     /// Returns the scrape's one pass over all queues, including those outside the scope.
     pub(super) fn scan(&self, broker: &Broker) -> &QueueScan {
         self.scan.get_or_init(|| broker.scan_queues())
+    }
+
+    /// Returns the node's message counts, including those outside the scope.
+    pub(super) fn traffic(&self, broker: &Broker) -> &TrafficCounts {
+        self.traffic.get_or_init(|| broker.total_traffic())
+    }
+
+    /// Returns the connections in the scope. A scrape lists them once.
+    pub(super) fn connections(&self, broker: &Broker) -> &[ConnectionView] {
+        self.connections.get_or_init(|| {
+            let mut connections = broker.connections();
+            connections.retain(|connection| self.has_vhost(connection.vhost()));
+            connections
+        })
+    }
+
+    /// Returns the channels of those connections.
+    pub(super) fn channels(&self, broker: &Broker) -> &[ChannelView] {
+        self.channels.get_or_init(|| {
+            let connections = self.connections(broker).iter();
+            connections.flat_map(ConnectionView::channels).collect()
+        })
     }
 
     pub(super) fn has_vhost(&self, vhost: &VhostName) -> bool {

@@ -1,7 +1,7 @@
 //! Metrics that are totals over the node or the cluster.
 
 use broker::admin::{
-    ChurnCounts, DeathStrategy, QueueScan, QueueTraffic, SIZE_CLASSES, TrafficCounts,
+    ChannelView, ChurnCounts, DeathStrategy, QueueTraffic, SIZE_CLASSES, TrafficCounts,
 };
 use broker_core::metadata::{Exchange, Vhost};
 use broker_core::settings::QueueKind;
@@ -57,13 +57,10 @@ const DELIVERIES: &[Metric<QueueTraffic>] = &[
 ];
 
 /// Writes object counts and churn.
-pub(super) fn write(api: &Api, totals: &QueueScan, out: &mut Exposition) {
+pub(super) fn write(api: &Api, scope: &Scope, out: &mut Exposition) {
     write_churn(api, "rabbitmq_", out);
-    let connections = api.broker().connections();
-    let channels: usize = connections
-        .iter()
-        .map(|connection| connection.channel_count())
-        .sum();
+    let (totals, connections) = (scope.scan(api.broker()), scope.connections(api.broker()));
+    let channels = scope.channels(api.broker()).len();
     let (consumers, queues) = (totals.consumers, totals.queues);
     let help = "Open connections.";
     out.add(Gauge, "rabbitmq_connections", help, &[], connections.len());
@@ -78,10 +75,10 @@ pub(super) fn write_churn(api: &Api, prefix: &str, out: &mut Exposition) {
 }
 
 /// Writes message counters by protocol and queue type, since the node started.
-pub(super) fn write_global(api: &Api, totals: &QueueScan, out: &mut Exposition) {
-    let (_, traffic) = api.broker().traffic();
-    out.add_table("rabbitmq_global_", PUBLISHES, &[PROTOCOL], &traffic);
-    write_clients(api, totals.consumers, out);
+pub(super) fn write_global(api: &Api, scope: &Scope, out: &mut Exposition) {
+    let (totals, traffic) = (scope.scan(api.broker()), scope.traffic(api.broker()));
+    out.add_table("rabbitmq_global_", PUBLISHES, &[PROTOCOL], traffic);
+    write_clients(scope.channels(api.broker()), totals.consumers, out);
     let mut routed = 0;
     let mut without_streams = QueueTraffic::default();
     for (kind, queues) in QueueKind::ALL.into_iter().zip(totals.traffic) {
@@ -100,12 +97,10 @@ pub(super) fn write_global(api: &Api, totals: &QueueScan, out: &mut Exposition) 
     write_sizes(api, out);
 }
 
-fn write_clients(api: &Api, consumers: u64, out: &mut Exposition) {
-    let connections = api.broker().connections();
-    let channels = connections
+fn write_clients(channels: &[ChannelView], consumers: u64, out: &mut Exposition) {
+    let publishers = channels
         .iter()
-        .flat_map(|connection| connection.channels());
-    let publishers = channels.filter(|channel| channel.traffic().publish > 0);
+        .filter(|channel| channel.traffic().publish > 0);
     let publishers = publishers.count() as u64;
     let name = "rabbitmq_global_publishers";
     let help = "Channels that have published.";
