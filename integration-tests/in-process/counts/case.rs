@@ -10,9 +10,11 @@ const DOUBLED_MAX: f64 = 2.3;
 #[derive(Clone, Copy)]
 pub(crate) enum Figure {
     /// Instructions per unit, compared with the recorded figure. A round has `units` units.
-    PerUnit { units: u64, threads: Threads },
+    PerUnit { units: u64 },
     /// The count at twice the size, divided by the count at the size.
     Doubled,
+    /// The count, divided by that of another case at the same size. It may be at most `max`.
+    Share { of: &'static str, max: f64 },
 }
 
 #[derive(Clone, Copy)]
@@ -21,6 +23,7 @@ pub(crate) struct Case {
     /// The number of rounds, or the load that is doubled.
     pub(crate) size: u64,
     pub(crate) figure: Figure,
+    threads: Threads,
     pub(crate) run: fn(u64),
 }
 
@@ -47,7 +50,32 @@ impl Case {
             name,
             size,
             figure: Figure::Doubled,
+            threads: Threads::Caller,
             run,
+        }
+    }
+
+    /// A case that may cost at most this share of the case named `of`.
+    #[allow(dead_code, reason = "only `counts-monitoring` uses it")]
+    pub(crate) fn share(
+        name: &'static str,
+        size: u64,
+        of: &'static str,
+        max: f64,
+        run: fn(u64),
+    ) -> Self {
+        Self {
+            figure: Figure::Share { of, max },
+            ..Self::doubled(name, size, run)
+        }
+    }
+
+    /// Counts the functions whose names match the pattern, on any thread.
+    #[allow(dead_code, reason = "only `counts-monitoring` uses it")]
+    pub(crate) fn within(self, pattern: &'static str) -> Self {
+        Self {
+            threads: Threads::Within(pattern),
+            ..self
         }
     }
 
@@ -55,27 +83,28 @@ impl Case {
         Self {
             name,
             size,
-            figure: Figure::PerUnit { units, threads },
+            figure: Figure::PerUnit { units },
+            threads,
             run,
         }
     }
 
+    /// Returns whether the figure is a ratio, which needs no recording.
     pub(crate) fn is_growth_case(&self) -> bool {
-        matches!(self.figure, Figure::Doubled)
+        !matches!(self.figure, Figure::PerUnit { .. })
     }
 
     pub(crate) fn count(&self) -> f64 {
-        let instructions = |size| counting::instructions(self.name, size, Threads::Caller) as f64;
+        let of_case = |name, size| counting::instructions(name, size, self.threads) as f64;
+        let instructions = |size| of_case(self.name, size);
         match self.figure {
             Figure::Doubled => instructions(2 * self.size) / instructions(self.size),
-            Figure::PerUnit { units, threads } => {
-                let counted = match threads {
-                    Threads::Caller => instructions(self.size),
+            Figure::Share { of, .. } => instructions(self.size) / of_case(of, self.size),
+            Figure::PerUnit { units } => {
+                let counted = match self.threads {
+                    Threads::Caller | Threads::Within(_) => instructions(self.size),
                     // The setup cost cancels out in the difference.
-                    Threads::All => {
-                        let all = |size| counting::instructions(self.name, size, threads) as f64;
-                        all(2 * self.size) - all(self.size)
-                    }
+                    Threads::All => instructions(2 * self.size) - instructions(self.size),
                 };
                 counted / (self.size * units) as f64
             }
@@ -84,9 +113,20 @@ impl Case {
 
     pub(crate) fn check(&self, count: f64, figures: &Figures) -> CheckResult {
         let name = self.name;
-        if self.is_growth_case() {
-            let failed = count > DOUBLED_MAX;
-            let text = format!("{name}: twice the load takes {count:.2} times the instructions");
+        let ratio = match self.figure {
+            Figure::Doubled => {
+                let text =
+                    format!("{name}: twice the load takes {count:.2} times the instructions");
+                Some((text, DOUBLED_MAX))
+            }
+            Figure::Share { of, max } => Some((
+                format!("{name}: {count:.2} of the instructions of '{of}'"),
+                max,
+            )),
+            Figure::PerUnit { .. } => None,
+        };
+        if let Some((text, max)) = ratio {
+            let failed = count > max;
             return CheckResult {
                 text: format!("{text}{}", if failed { " FAILED" } else { "" }),
                 failed,

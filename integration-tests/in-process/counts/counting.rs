@@ -7,6 +7,8 @@ use std::process::Command;
 pub(crate) enum Threads {
     /// Those that the calling thread spends in [`counted`].
     Caller,
+    /// Those that any thread spends in the functions whose names match this pattern.
+    Within(&'static str),
     /// All of the process.
     All,
 }
@@ -29,9 +31,12 @@ pub(crate) fn instructions(case: &str, size: u64, threads: Threads) -> u64 {
     let program = std::env::current_exe().expect("this program has a path");
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--tool=callgrind", "--callgrind-out-file=/dev/null"]);
-    if threads == Threads::Caller {
-        valgrind.arg("--toggle-collect=*::counting::counted*");
-    }
+    let functions = match threads {
+        Threads::Caller => Some("*::counting::counted*"),
+        Threads::Within(pattern) => Some(pattern),
+        Threads::All => None,
+    };
+    valgrind.args(functions.map(|pattern| format!("--toggle-collect={pattern}")));
     valgrind
         .arg(program)
         .args(["--run-case", case, &size.to_string()]);

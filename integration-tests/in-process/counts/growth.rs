@@ -1,6 +1,7 @@
 //! No cost grows faster than its load: twice the messages or consumers take about twice the
 //! instructions.
 
+use broker_core::channel::{SettledTags, Unacked};
 use broker_core::queue::{
     ChannelId, Consumer, ConsumerId, EntryId, QueueMachine, ReturnCause, Settlement,
 };
@@ -24,6 +25,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::doubled("growth: requeue storm, quorum", 4_000, |messages| {
             requeue_storm(messages, QueueKind::Quorum);
         }),
+        Case::doubled("growth: rollbacks", 2_000, rollbacks),
         Case::doubled("growth: outage", 16_000, outage),
         Case::doubled("growth: priorities, classic", 10_000, |messages| {
             priorities(messages, QueueKind::Classic);
@@ -149,6 +151,22 @@ fn add_and_remove_consumers(consumers: u64, single_active_consumer: bool) {
         queue.detach(now, holder, ReturnCause::ChannelClosed, &mut out);
     });
     assert_eq!(queue.counts().consumers, 0);
+}
+
+/// Settles each of a channel's deliveries in a transaction of its own, and rolls that back.
+fn rollbacks(deliveries: u64) {
+    let (mut unacked, mut settled) = (Unacked::new(), SettledTags::new());
+    for entry in 0..deliveries {
+        unacked.push(0_u8, EntryId(entry), None);
+    }
+    counted(&mut || {
+        for tag in (1..=deliveries).flat_map(|tag| [1, tag]) {
+            let outcome = unacked.settle(tag, false, &mut settled);
+            outcome.expect("an outstanding tag");
+            unacked.restore(settled.take());
+        }
+    });
+    assert_eq!(unacked.len() as u64, deliveries);
 }
 
 /// Acks each unacked message separately, and dispatches after each ack.
