@@ -128,10 +128,24 @@ impl Attachments {
         }
     }
 
-    /// Returns this node's attached consumers by id.
-    pub(crate) fn list(&self) -> BTreeMap<u64, AttachedConsumer> {
-        self.iter()
-            .map(|attachment| (attachment.key().0, attachment.info()))
+    /// Returns this node's attached consumers of these queues by id, if `is_selected` accepts that.
+    pub(crate) fn list(
+        &self,
+        queues: impl Iterator<Item = QueueId>,
+        is_selected: impl Fn(u64) -> bool,
+    ) -> BTreeMap<u64, AttachedConsumer> {
+        queues
+            .flat_map(|queue| self.of_queue(queue, ChannelId(0)..=ChannelId(u64::MAX)))
+            .filter(|consumer| is_selected(consumer.0))
+            .filter_map(|consumer| Some((consumer.0, self.get(&consumer)?.info())))
+            .collect()
+    }
+
+    /// Returns the queue of each attached consumer of a channel.
+    pub(crate) fn queues_of(&self, channel: &ChannelState) -> Vec<QueueId> {
+        let consumers = self.of_channel(channel).into_iter();
+        consumers
+            .filter_map(|consumer| Some(self.get(&consumer)?.queue.id))
             .collect()
     }
 
