@@ -27,6 +27,10 @@ pub enum Protected {
     Backend(&'static str),
 }
 
+pub(super) const HTTP: Protected = Protected::Backend("http");
+pub(super) const LDAP: Protected = Protected::Backend("ldap");
+pub(super) const OAUTH2: Protected = Protected::Backend("oauth2");
+
 /// Which parts of the first login the variables of RabbitMQ's image give.
 #[derive(Clone, Copy)]
 pub(super) struct LoginVariables {

@@ -420,6 +420,7 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
         ("default_users.app.password = pw", true),
         ("default_users.app.password = pw\ndefault_pass = own", true),
         ("listeners.tpc.default = 5673", true),
+        ("auth_cache.cached_backnd = http", true),
         ("definitions.local.file = /d.json", true),
         ("definitions.https.url = https://example.org/d.json", false),
     ] {
@@ -431,6 +432,38 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
 fn an_unusable_back_end_is_a_warning_if_another_source_chooses_the_back_ends() {
     let setup = conf("auth_backends.1 = ldap").set("auth.backends=internal");
     assert_eq!(setup.severities(), [false]);
+}
+
+#[test]
+fn an_unread_key_of_a_back_end_is_an_error_if_that_back_end_is_used() {
+    let ldap = "auth_backends.1.authn = ldap\nauth_backends.1.authz = internal\n\
+                auth_ldap.servers.1 = a.example\n\
+                auth_ldap.user_dn_pattern = cn=${username},dc=example";
+    let oauth2 = "auth_backends.1 = oauth2\nauth_oauth2.resource_server_id = mq\n\
+                  auth_oauth2.issuer = https://idp.example";
+    let http = "auth_backends.1.authn = http\nauth_backends.1.authz = internal\n\
+                auth_http.user_path = http://localhost/u";
+    for (backend, name, value) in [
+        (ldap, "auth_ldap.use_sssl", "true"),
+        (ldap, "auth_ldap.queries.vhost_access", "x"),
+        (ldap, "auth_ldap.ssl_options.verify", "verify_none"),
+        (oauth2, "auth_oauth2.algorithm.1", "ES256"),
+        (oauth2, "auth_oauth2.oauth_providers.a.isuer", "x"),
+        (oauth2, "auth_oauth2.https.depth", "1"),
+        (http, "auth_http.topic_paht", "http://localhost/t"),
+    ] {
+        let line = format!("{name} = {value}");
+        assert_eq!(conf(&line).severities(), [false], "{name}");
+        let used = conf(&format!("{line}\n{backend}")).loaded();
+        let errors = used.security_errors().concat();
+        assert!(
+            errors.contains(&format!("rabbitmq.conf:1: {name} ")),
+            "{name}: {errors}"
+        );
+    }
+    let harmless = "auth_ldap.connection_pool_size = 9\nauth_ldap.log = true\n\
+                    auth_ldap.anon_auth = false";
+    assert!(conf(&format!("{harmless}\n{ldap}")).severities().is_empty());
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! Keys of the chain of back ends, its cache, and the HTTP and LDAP back ends.
 
 use super::{Rule, Table};
-use crate::rabbitmq_conf::protection::Protected;
+use crate::rabbitmq_conf::protection::{HTTP, LDAP};
 use crate::rabbitmq_conf::values;
+
+const ALWAYS_VERIFIED: &str = "the server's certificate and name are always verified";
+const DEFAULT_TLS: &str = "back ends use TLS 1.2 or 1.3 with the default options";
 
 pub(super) const RULES: Table = &[
     (
@@ -91,14 +94,27 @@ pub(super) const RULES: Table = &[
     ),
     (
         "auth_ldap.dn_lookup_bind auth_ldap.other_bind",
-        Rule::Unsupported(
+        Rule::Unprotected(
             "as_user",
+            LDAP,
             "searches run as `auth_ldap.bind_dn`, or else as the user",
         ),
     ),
     (
         "auth_ldap.queries.** auth_ldap.other_bind.* auth_ldap.group_lookup_base",
-        Rule::Unsupported("", "LDAP queries are not evaluated; use `auth_ldap.groups`"),
+        Rule::Unprotected(
+            "",
+            LDAP,
+            "LDAP queries are not evaluated; use `auth_ldap.groups`",
+        ),
+    ),
+    (
+        "auth_ldap.anon_auth",
+        Rule::Unprotected(
+            "false",
+            LDAP,
+            "the broker makes no anonymous bind for a login without a password",
+        ),
     ),
     (
         "auth_ldap.connection_pool_size auth_ldap.idle_timeout",
@@ -141,19 +157,22 @@ pub(super) const RULES: Table = &[
         Rule::Value("auth_ldap.key_password", values::secret),
     ),
     (
-        "auth_http.ssl_options.verify auth_ldap.ssl_options.verify \
-         auth_http.ssl_options.hostname_verification \
-         auth_ldap.ssl_options.hostname_verification",
-        Rule::Unsupported(
-            "verify_peer wildcard",
-            "the server's certificate and name are always verified",
-        ),
+        "auth_http.ssl_options.verify auth_http.ssl_options.hostname_verification",
+        Rule::Unprotected("verify_peer wildcard", HTTP, ALWAYS_VERIFIED),
+    ),
+    (
+        "auth_ldap.ssl_options.verify auth_ldap.ssl_options.hostname_verification",
+        Rule::Unprotected("verify_peer wildcard", LDAP, ALWAYS_VERIFIED),
+    ),
+    (
+        "auth_http.ssl_options.fail_if_no_peer_cert auth_ldap.ssl_options.fail_if_no_peer_cert",
+        Rule::Irrelevant("the server must always present a certificate"),
     ),
     (
         "auth_http.ssl_options.crl_check",
         Rule::Unprotected(
             "false",
-            Protected::Backend("http"),
+            HTTP,
             "the server's certificate is not checked for revocation",
         ),
     ),
@@ -161,13 +180,17 @@ pub(super) const RULES: Table = &[
         "auth_ldap.ssl_options.crl_check",
         Rule::Unprotected(
             "false",
-            Protected::Backend("ldap"),
+            LDAP,
             "the server's certificate is not checked for revocation",
         ),
     ),
     (
-        "auth_http.ssl_options.** auth_ldap.ssl_options.**",
-        Rule::Unsupported("", "back ends use TLS 1.2 or 1.3 with the default options"),
+        "auth_http.ssl_options.**",
+        Rule::Unprotected("", HTTP, DEFAULT_TLS),
+    ),
+    (
+        "auth_ldap.ssl_options.**",
+        Rule::Unprotected("", LDAP, DEFAULT_TLS),
     ),
     (
         "management.disable_basic_auth",

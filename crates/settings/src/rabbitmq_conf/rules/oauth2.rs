@@ -1,7 +1,7 @@
 //! Keys of the OAuth 2 back end, and of the web UI's login through it.
 
 use super::{Rule, Table};
-use crate::rabbitmq_conf::protection::Protected;
+use crate::rabbitmq_conf::protection::OAUTH2;
 use crate::rabbitmq_conf::values;
 
 pub(super) const RULES: Table = &[
@@ -114,16 +114,18 @@ pub(super) const RULES: Table = &[
          auth_oauth2.https.hostname_verification auth_oauth2.oauth_providers.*.https.verify \
          auth_oauth2.oauth_providers.*.https.peer_verification \
          auth_oauth2.oauth_providers.*.https.hostname_verification",
-        Rule::Unsupported(
+        Rule::Unprotected(
             "verify_peer wildcard",
+            OAUTH2,
             "the provider's certificate and name are always verified",
         ),
     ),
     (
         "auth_oauth2.verify_issuer \
          auth_oauth2.oauth_providers.*.verify_issuer",
-        Rule::Unsupported(
+        Rule::Unprotected(
             "true",
+            OAUTH2,
             "a token's issuer is checked whenever the provider has an issuer; list \
              others in `accepted_issuers` of broker.yaml",
         ),
@@ -131,8 +133,9 @@ pub(super) const RULES: Table = &[
     (
         "auth_oauth2.discovery.verify_issuer \
          auth_oauth2.oauth_providers.*.discovery.verify_issuer",
-        Rule::Unsupported(
+        Rule::Unprotected(
             "",
+            OAUTH2,
             "the issuer is checked in each token, not in the discovery document; list \
              others in `accepted_issuers` of broker.yaml",
         ),
@@ -140,15 +143,17 @@ pub(super) const RULES: Table = &[
     (
         "auth_oauth2.discovery.verify_https_endpoints \
          auth_oauth2.oauth_providers.*.discovery.verify_https_endpoints",
-        Rule::Unsupported(
+        Rule::Unprotected(
             "true",
+            OAUTH2,
             "the provider's URLs must be https, except on loopback",
         ),
     ),
     (
         "auth_oauth2.https.depth auth_oauth2.oauth_providers.*.https.depth",
-        Rule::Unsupported(
+        Rule::Unprotected(
             "",
+            OAUTH2,
             "the length of the provider's certificate chain cannot be limited",
         ),
     ),
@@ -156,7 +161,7 @@ pub(super) const RULES: Table = &[
         "auth_oauth2.https.crl_check auth_oauth2.oauth_providers.*.https.crl_check",
         Rule::Unprotected(
             "false",
-            Protected::Backend("oauth2"),
+            OAUTH2,
             "the provider's certificate is not checked for revocation",
         ),
     ),
@@ -167,7 +172,11 @@ pub(super) const RULES: Table = &[
     ),
     (
         "auth_oauth2.resource_server_type auth_oauth2.resource_servers.*.resource_server_type",
-        Rule::Unsupported("", "the claim `authorization_details` gives no permissions"),
+        Rule::Unprotected(
+            "",
+            OAUTH2,
+            "the claim `authorization_details` gives no permissions",
+        ),
     ),
     (
         "management.oauth_enabled",

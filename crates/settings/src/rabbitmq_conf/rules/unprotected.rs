@@ -1,7 +1,7 @@
 //! Keys for logins, TLS, listeners and definitions that the broker does not apply.
 
 use super::{Rule, Table};
-use crate::rabbitmq_conf::protection::Protected;
+use crate::rabbitmq_conf::protection::{HTTP, LDAP, OAUTH2, Protected};
 
 pub(super) const RULES: Table = &[
     (
@@ -61,13 +61,29 @@ pub(super) const RULES: Table = &[
     ),
 ];
 
+const UNKNOWN_TO_BACKEND: &str = "this key of a back end is unknown";
+
 /// The keys of these subjects that no other table has, such as misspelt ones.
-pub(super) const UNKNOWN: Table = &[(
-    "listeners.** definitions.** auth_backends auth_backends.** auth_mechanisms \
-     default_permissions default_permissions.** default_user_tags",
-    Rule::Unprotected(
-        "",
-        Protected::Broker,
-        "this key for logins, listeners or definitions is unknown",
+pub(super) const UNKNOWN: Table = &[
+    (
+        "listeners.** definitions.** auth_backends auth_backends.** auth_cache.** auth_mechanisms \
+         default_permissions default_permissions.** default_user_tags",
+        Rule::Unprotected(
+            "",
+            Protected::Broker,
+            "this key for logins, listeners or definitions is unknown",
+        ),
     ),
-)];
+    (
+        "auth_http.**",
+        Rule::Unprotected("", HTTP, UNKNOWN_TO_BACKEND),
+    ),
+    (
+        "auth_ldap.**",
+        Rule::Unprotected("", LDAP, UNKNOWN_TO_BACKEND),
+    ),
+    (
+        "auth_oauth2.**",
+        Rule::Unprotected("", OAUTH2, UNKNOWN_TO_BACKEND),
+    ),
+];

@@ -109,7 +109,7 @@ fn checks_of_the_provider_cannot_be_switched_off() {
     for key in ["verify_issuer", "discovery.verify_https_endpoints"] {
         let setup = |value: &str| conf(&format!("{BASE}auth_oauth2.{key} = {value}")).set(BACKEND);
         assert!(setup("true").severities().is_empty(), "{key}");
-        assert_eq!(setup("false").severities(), [false], "{key}");
+        assert_eq!(setup("false").severities(), [true], "{key}");
     }
     let setup = conf(&format!(
         "{BASE}auth_oauth2.discovery.verify_issuer = false"
