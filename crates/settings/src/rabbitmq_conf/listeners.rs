@@ -62,6 +62,10 @@ pub(super) fn address_text(ip: &str, port: &str) -> String {
 
 /// RabbitMQ writes IPv6 addresses without brackets: `::1:5672`.
 fn parse(value: &str) -> Result<Listen, &'static str> {
+    // rabbitmq: 4.4
+    if value.starts_with("unix:") || value.starts_with("local:") {
+        return Err("a TCP address such as 127.0.0.1:5672; Unix sockets are not supported");
+    }
     let text = match value.rsplit_once(':') {
         Some((ip, port)) => address_text(ip, port),
         None => value.to_owned(),

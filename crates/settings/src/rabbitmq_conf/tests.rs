@@ -467,6 +467,27 @@ fn an_unread_key_of_a_back_end_is_an_error_if_that_back_end_is_used() {
 }
 
 #[test]
+fn the_report_says_what_a_cut_off_node_does_with_its_clients() {
+    let setup = conf("cluster_partition_handling = pause_minority");
+    assert_eq!(setup.severities(), [false]);
+    let findings = setup.loaded().findings();
+    assert!(
+        findings[0].text.contains("keeps its clients"),
+        "{findings:?}"
+    );
+}
+
+#[test]
+fn a_listener_on_a_unix_socket_is_an_error_that_names_the_line() {
+    for prefix in ["unix", "local"] {
+        let text = format!("listeners.tcp.1 = 5672\nlisteners.tcp.2 = {prefix}:/run/mq.sock:0");
+        let error = conf(&text).error();
+        assert!(error.contains("rabbitmq.conf:2:"), "{error}");
+        assert!(error.contains("Unix sockets are not supported"), "{error}");
+    }
+}
+
+#[test]
 fn the_level_of_the_log_file_leaves_the_console_alone() {
     let setup = conf("log.console = true\nlog.file.level = error");
     assert_eq!(setup.changed(), "");

@@ -63,8 +63,7 @@ pub(super) const RULES: Table = &[
         Rule::Irrelevant("there is no Erlang distribution; nodes connect to `listeners.cluster`"),
     ),
     (
-        "cluster_partition_handling cluster_partition_handling.pause_if_all_down.** \
-         mnesia_table_loading_retry_timeout mnesia_table_loading_retry_limit \
+        "mnesia_table_loading_retry_timeout mnesia_table_loading_retry_limit \
          metadata_store.khepri.default_timeout",
         Rule::Irrelevant("metadata is replicated with Raft, so only a majority can change it"),
     ),

@@ -34,6 +34,15 @@ pub(super) const RULES: Table = &[
         ),
     ),
     (
+        "cluster_partition_handling cluster_partition_handling.pause_if_all_down.**",
+        Rule::Unsupported(
+            "",
+            "a node that is cut off from the majority does not pause: it keeps its clients for \
+             `cluster.node_timeout`, and then closes those that use more than its own durable \
+             classic queues",
+        ),
+    ),
+    (
         "quorum_queue.initial_cluster_size",
         Rule::Unsupported("", "set `cluster.group_size` in broker.yaml"),
     ),
