@@ -176,6 +176,9 @@ auth:
   # Delay before the socket of a refused client is closed, to slow down password guessing.
   # Scope: local.
   failure_delay: 3s
+  # How new passwords are stored: sha256, sha512, or pbkdf2_sha256, which is slow on purpose.
+  # Stored passwords keep their algorithm until they are set again. Scope: shared.
+  hashing_algorithm: sha256
   # The user and the virtual host created at the first start of a new data directory or
   # cluster. RABBITMQ_DEFAULT_USER, RABBITMQ_DEFAULT_PASS and RABBITMQ_DEFAULT_VHOST override
   # them; with the suffix _FILE, each names a file that holds the value. Scope: fixed at creation.

@@ -31,4 +31,6 @@ pub use first_user::{FIRST_USER_FILE_BYTES_MAX, FirstUser, FirstUserError};
 pub use guest_password::GuestPasswordFrom;
 pub use login_throttle::LoginThrottle;
 pub use mechanism::{Credentials, MalformedResponse, Mechanism};
-pub use password::{HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm};
+pub use password::{
+    HashedPassword, HashingAlgorithm, InvalidHash, UnknownAlgorithm, hash_definitions,
+};

@@ -8,6 +8,7 @@ use std::num::NonZeroU32;
 use aws_lc_rs::pbkdf2;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use broker_core::definitions::Definitions;
 use broker_core::metadata::UserRecord;
 pub use broker_core::password_format::{HashingAlgorithm, InvalidHash, UnknownAlgorithm};
 use md5::Md5;
@@ -41,6 +42,24 @@ fn salted<D: Digest>(salt: &[u8], password: &[u8]) -> Vec<u8> {
         .to_vec()
 }
 
+/// Replaces the passwords in `definitions` by their hashes with `algorithm`, and names that algorithm
+/// for each hash that names none and has its length. `stored` returns the record of a user. This blocks
+/// as [`HashedPassword::hash_for_storage`] does, for each password.
+pub fn hash_definitions<'a>(
+    definitions: &mut Definitions,
+    algorithm: HashingAlgorithm,
+    stored: impl Fn(&str) -> Option<&'a UserRecord>,
+) {
+    definitions.hash_passwords(|name, password| {
+        HashedPassword::hash_for_storage(algorithm, stored(name), password)
+    });
+    for user in definitions.users.iter_mut().flatten() {
+        if user.hashing_algorithm.is_none() && algorithm.decode(&user.password_hash).is_ok() {
+            user.hashing_algorithm = Some(algorithm.name().into());
+        }
+    }
+}
+
 /// A stored password: its salt, digest and hashing algorithm.
 #[derive(Clone, PartialEq, Eq)]
 pub struct HashedPassword {
@@ -50,11 +69,14 @@ pub struct HashedPassword {
 }
 
 impl HashedPassword {
-    /// Hashes a password with the default algorithm. Returns the hash and the algorithm's name, as
+    /// Hashes a password with `algorithm`. Returns the hash and the algorithm's name, as
     /// definitions store them. Those of the `stored` user are kept if they fit, so that applying the
-    /// same password again changes nothing.
-    pub fn hash_for_storage(stored: Option<&UserRecord>, password: &str) -> (Box<str>, Box<str>) {
-        let algorithm = HashingAlgorithm::default();
+    /// same password again changes nothing. This blocks up to twice as long as [`HashedPassword::new`].
+    pub fn hash_for_storage(
+        algorithm: HashingAlgorithm,
+        stored: Option<&UserRecord>,
+        password: &str,
+    ) -> (Box<str>, Box<str>) {
         let kept = stored
             .filter(|user| *user.hashing_algorithm == *algorithm.name())
             .and_then(|user| Self::parse(algorithm, &user.password_hash).ok())

@@ -20,7 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::check::Violation;
 pub use self::consent::spent_consents;
-pub use self::plan::{FilePlan, HashPassword, ObjectChange};
+pub use self::plan::{FilePlan, ObjectChange};
 pub use self::references::references_in;
 pub use self::sets::{Policymaker, Surroundings, words_of};
 use crate::consequences::Loss;

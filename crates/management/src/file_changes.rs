@@ -50,7 +50,7 @@ pub enum FilesError {
 }
 
 impl PlannedFiles {
-    /// Plans on a copy of the broker's metadata, so it blocks.
+    /// Plans on a copy of the broker's metadata, so it blocks. Passwords are hashed with `algorithm`.
     ///
     /// # Errors
     /// The first object that would be refused.
@@ -58,13 +58,16 @@ impl PlannedFiles {
         broker: &Broker,
         state: &DesiredState,
         owner: FileOwner,
+        algorithm: HashingAlgorithm,
     ) -> Result<Self, FilesError> {
         let before = broker.metadata().clone();
         if let Some(conflict) = state.conflict(&before, owner) {
             return Err(FilesError::Invalid(conflict));
         }
         let plan = state
-            .plan(&before, owner, HashedPassword::hash_for_storage)
+            .plan(&before, owner, |stored, password| {
+                HashedPassword::hash_for_storage(algorithm, stored, password)
+            })
             .map_err(FilesError::Refused)?;
         let mut found = Vec::new();
         if let Some(change) = &plan.change {

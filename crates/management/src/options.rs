@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::HashingAlgorithm;
 use auth::backend::oauth2::BrowserLogin;
 
 use self::reload::ReloadHandle;
@@ -46,6 +47,8 @@ pub struct ManagementOptions {
     /// How long the response to a failed login is delayed, once an address has failed several
     /// times.
     pub login_failure_delay: Duration,
+    /// The algorithm with which new passwords are stored.
+    pub hashing_algorithm: HashingAlgorithm,
     /// The cluster name until an operator sets another. Defaults to the node name.
     pub cluster_name: Option<String>,
     /// The names and values that describe the node.
@@ -115,6 +118,7 @@ impl ManagementOptions {
             settings: serde_json::json!({}),
             connections_max: CONNECTIONS_MAX,
             login_failure_delay: Duration::from_secs(3),
+            hashing_algorithm: HashingAlgorithm::default(),
             cluster_name: None,
             node_tags: BTreeMap::new(),
             target_cluster_size: 0,

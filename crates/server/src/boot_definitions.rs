@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::HashedPassword;
+use auth::{HashingAlgorithm, hash_definitions};
 use broker::Broker;
 use broker::admin::AuditScope;
 use broker_core::Metadata;
@@ -53,7 +53,7 @@ pub(crate) async fn import(
     broker: &Broker,
     revisions: &mut FileRevisions,
     path: &Path,
-    skip_if_unchanged: bool,
+    settings: &Settings,
 ) -> Result<bool, DefinitionsError> {
     let (files, hash) = read(path)?;
     for (file, _) in files.iter().filter(|(_, found)| defines_nothing(found)) {
@@ -69,11 +69,17 @@ pub(crate) async fn import(
     if !admission.map_err(|refusal| refused(path, refusal.to_string()))? {
         return Ok(false);
     }
-    if skip_if_unchanged && text_of(&broker.metadata(), Metadata::DEFINITIONS_HASH) == Some(&hash) {
+    if settings.definitions.skip_if_unchanged
+        && text_of(&broker.metadata(), Metadata::DEFINITIONS_HASH) == Some(&hash)
+    {
         tracing::info!(file = %path.display(), "skipped the definitions import: unchanged since the last import");
         return Ok(false);
     }
-    let files: Arc<[_]> = files.into();
+    let algorithm = settings.auth.hashing_algorithm.into();
+    let hashing = tokio::task::spawn_blocking(move || with_hashes(files, algorithm)).await;
+    let files: Arc<[_]> = hashing
+        .map_err(|error| refused(path, error.to_string()))?
+        .into();
     check_against(broker, path, &files).await?;
     for (file, definitions) in files.iter() {
         tracing::info!(file = %file.display(), "importing definitions");
@@ -180,9 +186,21 @@ pub(crate) fn check(path: &Path, settings: &Settings) -> Result<Vec<String>, Def
     let has_data = settings.node.data_dir.join("journal").exists();
     let metadata = Metadata::new(wiring::defaults(settings)).upgraded();
     let (files, _) = read(path)?;
+    let files = with_hashes(files, settings.auth.hashing_algorithm.into());
     let mut warnings = simulate(DryRun::new(metadata, has_data), &files)?;
     warnings.extend(files.iter().flat_map(|(file, _)| unknown_fields_in(file)));
     Ok(warnings)
+}
+
+/// Replaces the passwords in the files by hashes. Blocks.
+fn with_hashes(
+    mut files: Vec<(PathBuf, Definitions)>,
+    algorithm: HashingAlgorithm,
+) -> Vec<(PathBuf, Definitions)> {
+    for (_, definitions) in &mut files {
+        hash_definitions(definitions, algorithm, |_| None);
+    }
+    files
 }
 
 /// Returns the definitions of each file with its path, and one hash over all files.
@@ -229,7 +247,7 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     let start = bytes.trim_ascii_start();
     let has_comment = start.starts_with(b"//") || start.starts_with(b"/*");
     let is_json = has_comment || start.starts_with(b"{");
-    let mut definitions: Definitions = if is_json {
+    let definitions: Definitions = if is_json {
         serde_json::from_slice(&bytes).map_err(|error| {
             let place = TextPosition {
                 line: error.line(),
@@ -255,7 +273,6 @@ fn read_one(path: &Path, hash: &mut Sha256) -> Result<Definitions, SettingsError
     } else {
         settings::read_structured(path)?
     };
-    definitions.hash_passwords(|_, password| HashedPassword::hash_for_storage(None, password));
     Ok(definitions)
 }
 

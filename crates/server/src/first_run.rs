@@ -269,7 +269,7 @@ pub(crate) async fn apply_defaults(
 fn changes(first: &FirstUser, rights: &Auth) -> [MetadataChange; 3] {
     let user = UserName::new(&first.user);
     let vhost = VhostName::new(&first.vhost);
-    let algorithm = HashingAlgorithm::default();
+    let algorithm = HashingAlgorithm::from(rights.hashing_algorithm);
     let hash = HashedPassword::new(algorithm, first.password.as_bytes());
     let mut changes = initial_changes(
         &vhost,

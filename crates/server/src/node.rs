@@ -342,11 +342,9 @@ async fn prepare(
         first_run::begin(broker).await.map_err(Failure::Prepare)?;
     }
     let imported = match &definitions.path {
-        Some(path) => {
-            boot_definitions::import(broker, revisions, path, definitions.skip_if_unchanged)
-                .await?
-                .then_some(path.as_path())
-        }
+        Some(path) => boot_definitions::import(broker, revisions, path, settings)
+            .await?
+            .then_some(path.as_path()),
         None => None,
     };
     if has_other_user {

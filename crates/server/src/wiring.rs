@@ -433,6 +433,7 @@ pub(crate) fn management_options(
         config_files: config_files.to_vec(),
         auth_mechanisms: auth.mechanisms.iter().map(ToString::to_string).collect(),
         login_failure_delay: settings.auth.failure_delay.as_duration(),
+        hashing_algorithm: auth.hashing_algorithm.into(),
         reload: Some(reload),
         cluster_name: settings.node.cluster_name.clone(),
         node_tags: settings.node.tags.clone(),

@@ -55,8 +55,8 @@ pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, Protected, key_set_by_ra
 pub use scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, ListenerName,
-    LogFormat, LoginFrom, Port, QueueType, SanType, ScalarError, Secret, SizeLimit, TimeSpan,
-    Timeout, TimeoutAction, TlsVersion, Watermark, as_age,
+    LogFormat, LoginFrom, PasswordHashing, Port, QueueType, SanType, ScalarError, Secret,
+    SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark, as_age,
 };
 pub use scope::{Scope, shared_values};
 pub use sections::{

@@ -20,8 +20,8 @@ pub use count_limit::CountLimit;
 pub use duration::{TimeSpan, as_age};
 pub use enums::{
     ClientCertificates, DeadLetterStrategy, DelayedRetry, DeliveryLimitCounts, DeliveryLimitCycles,
-    FlowSignalMode, HttpMethod, ListenerName, LogFormat, LoginFrom, QueueType, SanType,
-    TimeoutAction, TlsVersion,
+    FlowSignalMode, HttpMethod, ListenerName, LogFormat, LoginFrom, PasswordHashing, QueueType,
+    SanType, TimeoutAction, TlsVersion,
 };
 pub use listen::{Listen, Port};
 pub use secret::Secret;

@@ -59,6 +59,7 @@ const SHARED: &[&str] = &[
     "node.product",
     "auth.backends",
     "auth.loopback_users",
+    "auth.hashing_algorithm",
     "auth_ldap.groups",
     "auth_oauth2.resource_server_id",
     "auth_oauth2.verify_aud",

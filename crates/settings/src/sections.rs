@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
-    DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, QueueType, SanType,
-    Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
+    DeliveryLimitCounts, DeliveryLimitCycles, Listen, LogFormat, LoginFrom, PasswordHashing,
+    QueueType, SanType, Secret, SizeLimit, TimeSpan, Timeout, TimeoutAction, TlsVersion, Watermark,
 };
 pub use audit::Audit;
 pub use auth_backends::{AuthCache, AuthHttp, AuthLdap, AuthLdapGroup};
@@ -291,6 +291,8 @@ pub struct Auth {
     pub anonymous_password: Secret,
     /// How long a refused client waits before its socket is closed.
     pub failure_delay: TimeSpan,
+    /// The algorithm with which new passwords are stored.
+    pub hashing_algorithm: PasswordHashing,
     /// Name of the administrator that the first start creates.
     pub default_user: String,
     /// Password of that user.
@@ -618,6 +620,7 @@ impl Default for Auth {
             anonymous_user: Some("guest".to_owned()),
             anonymous_password: Secret::new("guest"),
             failure_delay: TimeSpan::seconds(3),
+            hashing_algorithm: PasswordHashing::Sha256,
             default_user: "guest".to_owned(),
             default_password: Secret::new("guest"),
             default_vhost: "/".to_owned(),

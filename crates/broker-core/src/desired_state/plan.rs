@@ -19,9 +19,8 @@ use crate::policy_value::PolicyValue;
 use crate::refusal::Refusal;
 use crate::{secrets, value_checks};
 
-/// Returns the hash of a password and the name of its algorithm. These must be those of the user's
-/// stored record if the password is the same.
-pub type HashPassword = fn(Option<&UserRecord>, &str) -> (Box<str>, Box<str>);
+/// The parameter `hash` of [`DesiredState::plan`].
+type HashPassword<'a> = &'a dyn Fn(Option<&UserRecord>, &str) -> (Box<str>, Box<str>);
 
 /// What applying a desired state would do.
 pub struct FilePlan {
@@ -94,13 +93,16 @@ impl DesiredState {
     /// read-only over HTTP, and are removed when its files no longer name them. Those of a client are
     /// ordinary ones. The files must have no [`conflict`](Self::conflict).
     ///
+    /// `hash` returns the hash of a password and the name of its algorithm. These must be those of the
+    /// user's stored record if the password is the same.
+    ///
     /// # Errors
     /// The first object that would be refused.
     pub fn plan(
         &self,
         metadata: &Metadata,
         owner: FileOwner,
-        hash: HashPassword,
+        hash: impl Fn(Option<&UserRecord>, &str) -> (Box<str>, Box<str>),
     ) -> Result<FilePlan, Box<ImportError>> {
         self.check_set(metadata).map_err(unnamed_error)?;
         let (named, set) = (self.named_objects(), self.set_id(owner));
@@ -118,7 +120,7 @@ impl DesiredState {
         // Removals come first, so that a renamed queue fits under a limit on queues.
         prune::remove_unnamed(self, &named, &set, &mut planner)?;
         self.change_arguments(&mut planner)?;
-        let mut definitions = self.definitions_for(&planner.after, owner, hash);
+        let mut definitions = self.definitions_for(&planner.after, owner, &hash);
         let waiting = self.take_waiting_bindings(&mut definitions, &planner.after);
         let import = definitions.plan(&planner.after).map_err(unnamed_error)?;
         planner.kept.extend(waiting.iter().cloned());
@@ -355,7 +357,7 @@ impl DesiredState {
         &self,
         metadata: &Metadata,
         owner: FileOwner,
-        hash: HashPassword,
+        hash: HashPassword<'_>,
     ) -> Definitions {
         let mut definitions = self.objects.definitions.clone();
         for user in definitions.users.iter_mut().flatten() {
@@ -416,7 +418,7 @@ fn complete_user(
     user: &mut UserDefinition,
     password: Option<&str>,
     metadata: &Metadata,
-    hash: HashPassword,
+    hash: HashPassword<'_>,
 ) {
     let name = UserName::new(&user.name);
     let stored = metadata.user(&name);

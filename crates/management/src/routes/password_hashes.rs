@@ -1,14 +1,17 @@
 //! Routes that hash a password, for definitions that are written by hand.
 
-use auth::{HashedPassword, HashingAlgorithm};
+use auth::HashedPassword;
 use axum::Json;
+use axum::extract::State;
 use serde_json::{Value, json};
 
 use super::RouteTable;
+use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
 use crate::http::json_body::Body;
 use crate::http::methods::{get, post};
 use crate::http::path_params::Path;
+use crate::state::Api;
 
 pub(super) fn paths() -> RouteTable {
     RouteTable::new()
@@ -20,19 +23,23 @@ pub(super) fn paths() -> RouteTable {
 }
 
 // rabbitmq: 4.4
-async fn of_body(body: Body) -> Result<Json<Value>> {
+async fn of_body(State(api): State<Api>, body: Body) -> Result<Json<Value>> {
     body.require(&["password"])?;
     let password = body.get("password").and_then(Value::as_str);
     let password = password.ok_or_else(|| ApiError::bad_request("password must be a string"))?;
-    Ok(hashed(password))
+    hashed(&api, password.to_owned()).await
 }
 
 // rabbitmq: up to 4.3
-async fn of_path(Path(password): Path<String>) -> Json<Value> {
-    hashed(&password)
+async fn of_path(Path(password): Path<String>, State(api): State<Api>) -> Result<Json<Value>> {
+    hashed(&api, password).await
 }
 
-fn hashed(password: &str) -> Json<Value> {
-    let hash = HashedPassword::new(HashingAlgorithm::default(), password.as_bytes());
-    Json(json!({"ok": hash.to_string()}))
+async fn hashed(api: &Api, password: String) -> Result<Json<Value>> {
+    let algorithm = api.options().hashing_algorithm;
+    run_blocking(move || {
+        let hash = HashedPassword::new(algorithm, password.as_bytes());
+        Ok(Json(json!({"ok": hash.to_string()})))
+    })
+    .await
 }

@@ -54,7 +54,8 @@ async fn read_state(body: RequestBody) -> Result<DesiredState> {
 }
 
 fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedFiles> {
-    PlannedFiles::new(api.broker(), state, owner).map_err(|error| match error {
+    let algorithm = api.options().hashing_algorithm;
+    PlannedFiles::new(api.broker(), state, owner, algorithm).map_err(|error| match error {
         FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
         FilesError::Stopping => ApiError::Unavailable(error.to_string()),
         other => ApiError::bad_request(other.to_string()),

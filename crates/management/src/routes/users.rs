@@ -80,8 +80,9 @@ async fn put(
     if is_protected(&api, &user) {
         return Err(protected());
     }
-    // The body can ask for a hash that is slow on purpose.
-    let hashed = run_blocking(move || Ok((credentials(&body)?, body)));
+    // The hash can be slow on purpose.
+    let configured = api.options().hashing_algorithm;
+    let hashed = run_blocking(move || Ok((credentials(&body, configured)?, body)));
     let ((password_hash, hashing_algorithm), body) = hashed.await?;
     let tags = tags(&body)?;
     if !can_administer(&tags, &password_hash) {
@@ -152,14 +153,18 @@ fn tags(body: &Body) -> Result<Vec<Box<str>>> {
 }
 
 /// Returns the password hash to store and the name of its algorithm. Without a password the hash is
-/// empty, which disables password login.
-fn credentials(body: &Body) -> Result<(Box<str>, Box<str>)> {
+/// empty, which disables password login. Unless the body names an algorithm, it is the `configured`
+/// one, or SHA-256 for a hash of another length.
+fn credentials(body: &Body, configured: HashingAlgorithm) -> Result<(Box<str>, Box<str>)> {
     let named = body.text("hashing_algorithm")?;
     let algorithm = match named {
         Some(name) => name
             .parse()
             .map_err(|_| ApiError::bad_request(json!(["unknown_hashing_algorithm", name])))?,
-        None => HashingAlgorithm::default(),
+        None => match body.text("password_hash")? {
+            Some(hash) if configured.decode(hash).is_err() => HashingAlgorithm::default(),
+            _ => configured,
+        },
     };
     // rabbitmq: management, PUT of a user
     if body.get("password").is_some() && body.get("password_hash").is_some() {
@@ -247,6 +252,10 @@ mod tests {
 
     fn body(json: &str) -> Body {
         Body::parse(json.as_bytes()).expect("an object")
+    }
+
+    fn credentials(body: &Body) -> Result<(Box<str>, Box<str>)> {
+        super::credentials(body, HashingAlgorithm::default())
     }
 
     #[test]

@@ -322,10 +322,11 @@ impl Reloader<'_> {
 
     async fn plan(&self, state: &DesiredState) -> Result<(PlannedFiles, AnnouncedMemory), String> {
         let (broker, state) = (self.components.broker.clone(), state.clone());
+        let algorithm = self.settings.auth.hashing_algorithm.into();
         let planning = tokio::task::spawn_blocking(move || {
             let bytes = policy_memory::plan_bytes(&state, &broker.metadata());
             let memory = policy_memory::reserve(&broker, "applying the policy files", bytes)?;
-            let planned = PlannedFiles::new(&broker, &state, FileOwner::Broker);
+            let planned = PlannedFiles::new(&broker, &state, FileOwner::Broker, algorithm);
             Ok((planned.map_err(|error| error.to_string())?, memory))
         });
         planning.await.map_err(|error| error.to_string())?

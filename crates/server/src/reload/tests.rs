@@ -121,6 +121,7 @@ pub(crate) const NON_DEFAULT_VALUES: &[(&str, &str)] = &[
     ("management.metrics_trusted_networks", "[]"),
     ("management.cors_allow_origins", "*"),
     ("management.cors_max_age", "1m"),
+    ("auth.hashing_algorithm", "sha512"),
     ("auth.default_user_tags", "management"),
     ("auth.default_configure_permission", "^a"),
     ("auth.default_write_permission", "^a"),

@@ -316,6 +316,7 @@ fn wired_options(settings: &Settings) -> String {
             let options = management_options(settings, &[], handle.clone());
             (
                 (options.path_prefix, options.metrics_per_object),
+                options.hashing_algorithm,
                 (
                     options.metrics_need_login,
                     options.metrics_trusted_addresses,

@@ -261,3 +261,45 @@ fn virtual_hosts_get_the_default_limits() {
     assert!(!limits("/api/vhost-limits/%2F").contains("max-queues"));
     assert!(http(api, "PUT", "/api/vhosts/third", "{}").0 >= 400);
 }
+
+#[test]
+fn every_new_password_is_stored_with_the_hashing_module_of_the_file() {
+    const PBKDF2: &str = "rabbit_password_hashing_pbkdf2_sha256";
+    let module = format!("password_hashing_module = {PBKDF2}\n");
+    let expect_login = |api: SocketAddr, name: &str, credentials: &str| {
+        let (status, body) = http_as(credentials, api, "GET", &format!("/api/users/{name}"), "");
+        assert_eq!(status, 200, "{name}: {body}");
+        let user: Value = serde_json::from_str(&body).expect("JSON");
+        assert_eq!(user["hashing_algorithm"], PBKDF2, "{name}");
+    };
+
+    let dir = temp_dir();
+    write_definitions(dir.path(), "exchanges", json!([]));
+    let lines = format!("{module}load_definitions = d.json");
+    let mut program = Program::start(configured(dir.path(), &lines));
+    expect_login(program.listens("management"), "app", APP);
+    drop(program);
+
+    let dir = temp_dir();
+    let mut program = Program::start(configured(dir.path(), &module));
+    let api = program.listens("management");
+    expect_login(api, "guest", "Z3Vlc3Q6Z3Vlc3Q=");
+    let (_, hashed) = http(api, "GET", "/api/auth/hash_password/pw", "");
+    let hashed: Value = serde_json::from_str(&hashed).expect("JSON");
+    for (field, value) in [
+        ("password", json!("pw")),
+        ("password_hash", hashed["ok"].clone()),
+    ] {
+        let mut user = json!({"name": "app", "tags": "administrator"});
+        user[field] = value;
+        for (method, path, body) in [
+            ("POST", "/api/definitions", json!({"users": [&user]})),
+            ("PUT", "/api/users/app", user),
+        ] {
+            let (status, answer) = http(api, method, path, &body.to_string());
+            assert!(status < 300, "{path} with {field}: {answer}");
+            expect_login(api, "app", APP);
+            assert_eq!(http(api, "DELETE", "/api/users/app", "").0, 204);
+        }
+    }
+}

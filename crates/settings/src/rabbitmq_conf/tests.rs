@@ -83,6 +83,14 @@ fn settings_are_applied_in_rabbitmqs_notation() {
         ("heartbeat = 30 # seconds", "limits.heartbeat = 30s"),
         ("# first\rheartbeat = 0\r", "limits.heartbeat = off"),
         ("heartbeat = x\nheartbeat = 5", "limits.heartbeat = 5s"),
+        (
+            "password_hashing_module = rabbit_password_hashing_pbkdf2_sha256",
+            "auth.hashing_algorithm = pbkdf2_sha256",
+        ),
+        (
+            "password_hashing_module = rabbit_password_hashing_sha256",
+            "",
+        ),
         ("max_channels = 64", "limits.channel_max = 64"),
         (
             "consumer_timeout_response = notify_consumer",
@@ -484,6 +492,14 @@ fn a_listener_on_a_unix_socket_is_an_error_that_names_the_line() {
         let error = conf(&text).error();
         assert!(error.contains("rabbitmq.conf:2:"), "{error}");
         assert!(error.contains("Unix sockets are not supported"), "{error}");
+    }
+}
+
+#[test]
+fn a_hashing_module_that_stores_no_new_password_here_is_an_error() {
+    for module in ["rabbit_password_hashing_md5", "a_plugin"] {
+        let error = conf(&format!("password_hashing_module = {module}")).error();
+        assert!(error.contains("rabbitmq.conf:1:"), "{error}");
     }
 }
 

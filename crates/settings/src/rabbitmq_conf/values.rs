@@ -2,7 +2,7 @@
 
 use serde_yaml::Value;
 
-use crate::scalar::TimeSpan;
+use crate::scalar::{PasswordHashing, TimeSpan};
 use crate::validate::{CONNECTIONS_MAX, FRAME_BYTES_MAX};
 
 /// The converted value, or what was expected instead. A string is then checked by the key's type.
@@ -159,6 +159,17 @@ pub(super) fn queue_type(value: &str) -> Converted {
         "rabbit_stream_queue" => "stream",
         other => other,
     })
+}
+
+pub(super) fn hashing_module(value: &str) -> Converted {
+    let name = value.trim_prefix("rabbit_password_hashing_");
+    match name.parse::<PasswordHashing>() {
+        Ok(_) => plain(name),
+        Err(_) => Err(
+            "rabbit_password_hashing_sha256, rabbit_password_hashing_sha512 or \
+                       rabbit_password_hashing_pbkdf2_sha256",
+        ),
+    }
 }
 
 pub(super) fn login_from(value: &str) -> Converted {

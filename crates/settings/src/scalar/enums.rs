@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use broker_core::password_format::HashingAlgorithm;
+
 use super::{ScalarError, is_off, serde_as_text};
 
 macro_rules! word {
@@ -53,6 +55,27 @@ word! {
     Post = "post",
     /// In the URL's query.
     Get = "get",
+}
+
+word! {
+    /// The algorithm with which new passwords are stored.
+    PasswordHashing, "one of sha256, sha512, pbkdf2_sha256",
+    /// Salted SHA-256.
+    Sha256 = "sha256",
+    /// Salted SHA-512.
+    Sha512 = "sha512",
+    /// PBKDF2 with HMAC-SHA-256, which is slow on purpose.
+    Pbkdf2Sha256 = "pbkdf2_sha256",
+}
+
+impl From<PasswordHashing> for HashingAlgorithm {
+    fn from(setting: PasswordHashing) -> Self {
+        match setting {
+            PasswordHashing::Sha256 => Self::Sha256,
+            PasswordHashing::Sha512 => Self::Sha512,
+            PasswordHashing::Pbkdf2Sha256 => Self::Pbkdf2Sha256,
+        }
+    }
 }
 
 word! {

@@ -70,6 +70,10 @@ pub(super) const RULES: Table = &[
         Rule::Value("auth.default_read_permission", values::plain),
     ),
     (
+        "password_hashing_module",
+        Rule::Value("auth.hashing_algorithm", values::hashing_module),
+    ),
+    (
         "anonymous_login_user",
         Rule::Value("auth.anonymous_user", values::user_or_none),
     ),

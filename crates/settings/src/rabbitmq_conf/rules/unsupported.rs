@@ -8,13 +8,6 @@ pub(super) const RULES: Table = &[
         Rule::Unsupported("", "new passwords are not validated"),
     ),
     (
-        "password_hashing_module",
-        Rule::Unsupported(
-            "rabbit_password_hashing_sha256",
-            "new passwords are hashed with SHA-256; imported hashes keep their algorithm",
-        ),
-    ),
-    (
         "default_policies.**",
         Rule::Unsupported(
             "",
