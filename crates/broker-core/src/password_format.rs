@@ -100,17 +100,22 @@ impl FromStr for HashingAlgorithm {
     }
 }
 
-/// Returns why no password can be checked against a user's hash, and what to do, if none can. An
-/// empty hash stands for a user without a password, which is no fault.
-pub fn why_uncheckable(hash: &str, algorithm: &str) -> Option<String> {
+/// Returns what is wrong with a user's hash, as the rest of a sentence about it, if no password can be
+/// checked against it. An empty hash stands for a user without a password, which is no fault.
+pub fn hash_fault(hash: &str, algorithm: &str) -> Option<String> {
     if hash.is_empty() {
         return None;
     }
-    let fault = match algorithm.parse::<HashingAlgorithm>() {
-        Ok(known) if known.decode(hash).is_ok() => return None,
-        Ok(known) => format!("is not one of {}", known.name()),
-        Err(_) => format!("has the unknown algorithm {algorithm:?}"),
-    };
+    match algorithm.parse::<HashingAlgorithm>() {
+        Ok(known) if known.decode(hash).is_ok() => None,
+        Ok(known) => Some(format!("is not one of {}", known.name())),
+        Err(_) => Some(format!("has the unknown algorithm {algorithm:?}")),
+    }
+}
+
+/// Returns the [`hash_fault`] with its consequence and the next step.
+pub fn why_uncheckable(hash: &str, algorithm: &str) -> Option<String> {
+    let fault = hash_fault(hash, algorithm)?;
     Some(format!(
         "its password hash {fault}, so it cannot log in with a password; set one with \
          `sluicectl change_password`"

@@ -8,8 +8,10 @@ use std::sync::Arc;
 
 use broker_core::desired_state::spent_consents;
 use broker_core::metadata::QueueRecord;
+use broker_core::password_format::hash_fault;
 use broker_core::{VhostName, consequences, unknown_arguments};
 use management_api::risk_checks::{BrokerSnapshot, Input, PROBLEMS_MAX, QUEUES_CHECKED_MAX};
+use management_api::text::shell_quoted;
 use management_api::{Diagnosis, Listener, Risk};
 use serde_json::Value;
 
@@ -61,6 +63,9 @@ pub(crate) async fn diagnose(
         let mut diagnosis = seen.diagnose();
         let timeouts = incidents::timeout_risks(&api, &caller);
         insert_before_hints(&mut diagnosis.risks, timeouts);
+        if caller.is_administrator() {
+            add_uncheckable_hashes(&api, &mut diagnosis.risks);
+        }
         add_unknown_arguments(&api, &caller, &mut diagnosis.risks);
         add_warnings(&api, &caller, &mut diagnosis.risks);
         Ok(diagnosis)
@@ -71,6 +76,26 @@ pub(crate) async fn diagnose(
 fn insert_before_hints(risks: &mut Vec<Risk>, added: impl IntoIterator<Item = Risk>) {
     let at = risks.partition_point(|risk| [Risk::NOW, Risk::SOON].contains(&risk.grade.as_str()));
     risks.splice(at..at, added);
+}
+
+/// The most users with a hash that cannot be checked that a diagnosis lists.
+const UNCHECKABLE_HASHES_MAX: usize = 20;
+
+fn add_uncheckable_hashes(api: &Api, risks: &mut Vec<Risk>) {
+    let metadata = api.broker().metadata();
+    let found = metadata.users().filter_map(|(name, user)| {
+        let fault = hash_fault(&user.password_hash, &user.hashing_algorithm)?;
+        Some(Risk {
+            grade: Risk::SOON.to_owned(),
+            risk: format!("user '{name}' cannot log in with a password: its password hash {fault}"),
+            next: format!(
+                "sluicectl change_password {} PASSWORD",
+                shell_quoted(name.as_str())
+            ),
+            problem: None,
+        })
+    });
+    insert_before_hints(risks, found.take(UNCHECKABLE_HASHES_MAX));
 }
 
 /// The most unknown arguments that a diagnosis lists.

@@ -20,3 +20,26 @@ async fn checks_that_need_another_user_tag_are_named() {
     assert!(own.contains("the user is not an administrator"), "{own}");
     assert!(!own.contains("only one node"), "{own}");
 }
+
+#[tokio::test]
+async fn an_administrator_is_told_of_users_whose_hash_cannot_be_checked() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let users = json!({"users": [
+        {"name": "plugin", "password_hash": "AAAA", "hashing_algorithm": "bcrypt", "tags": ""},
+        {"name": "certificate", "password_hash": "", "tags": ""},
+    ]});
+    admin.post_json("/api/definitions", users).await;
+    let found = admin.get("/api/diagnosis").await.expect_status(200).text;
+    assert!(found.contains("user 'plugin' cannot log in"), "{found}");
+    assert_eq!(found.matches("change_password").count(), 1, "{found}");
+
+    let monitor = server.add_user("ann", "monitoring").await;
+    let shown = monitor.get("/api/diagnosis").await.expect_status(200).text;
+    assert!(!shown.contains("user 'plugin'"), "{shown}");
+
+    let repaired = json!({"password": "pw", "tags": ""});
+    admin.update("/api/users/plugin", repaired).await;
+    let after = admin.get("/api/diagnosis").await.expect_status(200).text;
+    assert!(!after.contains("change_password"), "{after}");
+}
