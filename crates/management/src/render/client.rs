@@ -149,7 +149,7 @@ pub(crate) fn channel(api: &Api, view: &ChannelView, histories: HistoryRanges) -
 pub(crate) fn consumer(snapshot: &ConsumerSnapshot, node: &str) -> Option<Consumer> {
     let (info, record) = (snapshot.info.as_ref()?, &snapshot.queue);
     let state = snapshot.status.as_ref().map(|status| status.state);
-    let (active, activity_status) = activity(state.unwrap_or(ConsumerState::Up));
+    let (active, activity_status) = activity(state.unwrap_or(ConsumerState::Up), false);
     let default_timeout_ms = record.settings.consumer_timeout_ms;
     Some(Consumer {
         consumer_tag: info.tag.to_string(),
@@ -187,9 +187,12 @@ pub(crate) fn channel_details(channel: &ChannelView, node: &str) -> ChannelDetai
     }
 }
 
-/// Returns the `active` and `activity_status` fields for a consumer state.
-pub(crate) fn activity(state: ConsumerState) -> (bool, String) {
+/// Returns the `active` and `activity_status` fields for a consumer state. `is_blocked` says that
+/// messages of a classic queue wait while the consumer can take no more.
+pub(crate) fn activity(state: ConsumerState, is_blocked: bool) -> (bool, String) {
     let status = match state {
+        // rabbitmq: 4.4
+        ConsumerState::Up if is_blocked => "blocked",
         ConsumerState::Up => "up",
         ConsumerState::SingleActive => "single_active",
         ConsumerState::Waiting => "waiting",

@@ -10,6 +10,8 @@ use axum::extract::State;
 use axum::response::Response;
 use broker::admin::{ConsumerSnapshot, ConsumerStatus};
 use broker_core::VhostName;
+use broker_core::metadata::QueueRecord;
+use broker_core::settings::QueueKind;
 use management_api::Consumer;
 use serde::{Deserialize, Serialize};
 
@@ -71,22 +73,34 @@ impl LoadReport {
 }
 
 impl ConsumerReport {
-    fn of(snapshot: &ConsumerSnapshot, node: &str) -> Self {
+    fn of(snapshot: &ConsumerSnapshot, api: &Api) -> Self {
         let status = snapshot.status.as_ref();
         Self {
             id: snapshot.id,
-            consumer: render::consumer(snapshot, node),
-            activity: status.map(|status| render::activity(status.state)),
+            consumer: render::consumer(snapshot, api.node()),
+            activity: status.map(|status| {
+                render::activity(status.state, is_blocked(api, &snapshot.queue, status))
+            }),
             load: status.map(LoadReport::of),
         }
     }
+}
+
+/// Returns whether messages wait while the consumer has all the deliveries that it may have.
+// rabbitmq: only classic queues report this
+fn is_blocked(api: &Api, queue: &QueueRecord, status: &ConsumerStatus) -> bool {
+    let is_at_prefetch = (1..=status.unacked).contains(&u32::from(status.effective_prefetch));
+    let counts = || api.broker().known_queue_counts(queue.id);
+    queue.kind == QueueKind::Classic
+        && (is_at_prefetch || status.is_at_byte_limit)
+        && counts().is_some_and(|counts| counts.ready > 0)
 }
 
 /// Returns this node's reports on the consumers of the selected queues.
 pub(crate) fn local_reports(api: &Api, which: &ConsumerFilter) -> Vec<ConsumerReport> {
     let seen = api.broker().consumers_of(&which.records(api));
     seen.iter()
-        .map(|snapshot| ConsumerReport::of(snapshot, api.node()))
+        .map(|snapshot| ConsumerReport::of(snapshot, api))
         .collect()
 }
 

@@ -56,6 +56,18 @@ async fn metric(server: &TestServer, path: &str, series: &str) -> f64 {
 }
 
 #[tokio::test]
+async fn a_consumer_at_its_prefetch_is_blocked_only_while_messages_wait() {
+    for (messages, status) in [(0, "up"), (1, "up"), (2, "blocked")] {
+        let server = with_messages(messages).await;
+        let session = server.connect(40_001);
+        let _channel = consume(&session, 1).await;
+        let consumer = server.admin().get("/api/consumers").await.json()[0].take();
+        assert_eq!(consumer["activity_status"], status, "{messages}");
+        assert_eq!(consumer["active"], true);
+    }
+}
+
+#[tokio::test]
 async fn a_consumer_shows_its_load_and_its_queue_the_time_at_prefetch() {
     let server = with_messages(2).await;
     let (admin, session) = (server.admin(), server.connect(40_001));
