@@ -25,6 +25,7 @@ mod federation;
 pub(crate) mod groups;
 mod health;
 mod incidents;
+mod init;
 mod internal_client;
 mod limits;
 mod login_test;
@@ -76,6 +77,7 @@ const ALLOW_NOT_FOUND: &str = "HEAD, GET, OPTIONS";
 fn all() -> RouteTable {
     RouteTable::new()
         .merge(overview::paths())
+        .merge(init::paths())
         .merge(nodes::paths())
         .merge(vhosts::paths())
         .merge(users::paths())

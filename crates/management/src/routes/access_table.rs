@@ -169,6 +169,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/incidents", "GET", Management, NoVhost),
     ("/incidents/{vhost}", "GET", Management, Visible),
     ("/incidents/{vhost}/{queue}", "GET", Management, Visible),
+    ("/init", "GET", Management, NoVhost),
     ("/login", "POST DELETE", Anyone, NoVhost),
     ("/login/oauth2/authorize", "POST", Anyone, NoVhost),
     ("/login/oauth2/logout", "POST", Anyone, NoVhost),

@@ -118,7 +118,7 @@ fn visible_vhosts(caller: &Caller, api: &Api) -> Option<Vec<VhostName>> {
     Some(visible.cloned().collect())
 }
 
-fn render_overview(
+pub(super) fn render_overview(
     caller: &Caller,
     api: &Api,
     traffic: &Traffic,

@@ -50,14 +50,31 @@ pub(super) fn paths() -> RouteTable {
         .route("/vhosts/{vhost}/start/{node}", post(start))
 }
 
+fn visible_names(caller: &Caller, api: &Api) -> Vec<VhostName> {
+    let metadata = api.broker().metadata();
+    let seen = metadata
+        .vhosts()
+        .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
+    seen.map(|vhost| vhost.name().clone()).collect()
+}
+
+/// Renders the vhosts that the caller may see, without histories and ordered by name.
+pub(super) async fn all_json(caller: &Caller, api: &Api, query: &ListQuery) -> Result<Vec<Value>> {
+    let mut names = visible_names(caller, api);
+    names.sort();
+    let selection = TrafficSelection::Vhosts(names.clone());
+    let traffic = ClusterTraffic::gather(api, selection, query).await?;
+    let api = api.clone();
+    run_blocking(move || {
+        let (usage, histories) = (api.broker().usage(), HistoryRanges::default());
+        let rendered = |name: &VhostName| render_vhost(&api, name, &traffic, &usage, histories);
+        Ok(names.iter().filter_map(rendered).collect())
+    })
+    .await
+}
+
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
-    let names: Vec<VhostName> = {
-        let metadata = api.broker().metadata();
-        let seen = metadata
-            .vhosts()
-            .filter(|vhost| caller.can_see_vhost(&metadata, vhost.name()));
-        seen.map(|vhost| vhost.name().clone()).collect()
-    };
+    let names = visible_names(&caller, &api);
     let histories = HistoryRanges::of(&api, &query)?;
     histories.check_remote_list(names.len())?;
     let selection = TrafficSelection::Vhosts(names.clone());

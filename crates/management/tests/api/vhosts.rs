@@ -171,3 +171,24 @@ async fn the_cluster_is_named_by_a_global_parameter() {
     admin.remove("/api/global-parameters/g").await;
     admin.expect_delete(404, "/api/global-parameters/g").await;
 }
+
+#[tokio::test]
+async fn init_has_the_settings_and_what_the_user_may_see_of_vhosts_and_nodes() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.create("/api/vhosts/other", json!({})).await;
+    let all = admin.get_json("/api/init").await;
+    let overview = admin.get_json("/api/overview").await;
+    let settings = &all["settings"];
+    assert_eq!(settings["exchange_types"], overview["exchange_types"]);
+    assert_eq!(settings["default_queue_type"], "classic");
+    assert_eq!(settings["product_info"]["rabbitmq_version"], "4.4.0");
+    assert_eq!(all["vhosts"][1]["name"], "other");
+    assert_eq!(all["nodes"][0]["name"], overview["node"]);
+
+    let user = server.add_user("ann", "management").await;
+    let seen = user.get_json("/api/init").await;
+    assert_eq!(seen["vhosts"].as_array().map(Vec::len), Some(1), "{seen}");
+    assert_eq!(seen["vhosts"][0]["name"], "/");
+    assert!(seen["nodes"].is_null(), "{seen}");
+}
