@@ -456,7 +456,7 @@ fn an_unread_key_of_a_back_end_is_an_error_if_that_back_end_is_used() {
         (ldap, "auth_ldap.queries.vhost_access", "x"),
         (ldap, "auth_ldap.ssl_options.verify", "verify_none"),
         (oauth2, "auth_oauth2.algorithm.1", "ES256"),
-        (oauth2, "auth_oauth2.oauth_providers.a.isuer", "x"),
+        (oauth2, "auth_oauth2.verify_audience", "true"),
         (oauth2, "auth_oauth2.https.depth", "1"),
         (http, "auth_http.topic_paht", "http://localhost/t"),
     ] {
