@@ -2,7 +2,7 @@
 
 They come from Debian packages and the local Rust toolchain, so that the image can be built without
 an image registry. Each has no more tools or libraries than the image that it replaces: a build that
-needs more must fail here too.
+needs more must fail here too. A container engine that can read the Dockerfile comes from there too.
 """
 
 import os
@@ -38,6 +38,8 @@ RUST_PACKAGES = [
 ]
 # Build scripts often look for these, and rust:slim has none of them.
 ABSENT_TOOLS = ["clang", "cmake", "g++", "git", "make", "pkg-config", "python3"]
+MIRROR = "http://deb.debian.org/debian"
+KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 CARGO_HOME = "usr/local/cargo"
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -96,6 +98,30 @@ def make_rust(root: Path, workspace: Path) -> list[str]:
     if extra:
         raise RuntimeError(f"the stand-in has {extra}, which rust:slim lacks; check RUST_PACKAGES")
     return [PATH, f"CARGO_HOME=/{CARGO_HOME}"]
+
+
+def make_engine(root: Path, suite: str) -> list[Path]:
+    """Unpacks the container engine of a Debian release into a new directory, without installing it.
+
+    Returns the directories of its programs. They use this machine's libraries and runc.
+    """
+    with tempfile.TemporaryDirectory(dir=root.parent) as name:
+        directory = Path(name)
+        (directory / "lists" / "partial").mkdir(parents=True)
+        sources = directory / "sources.list"
+        sources.write_text(f"deb [signed-by={KEYRING}] {MIRROR} {suite} main\n")
+        options = [
+            f"--option=Dir::Etc::sourcelist={sources}",
+            "--option=Dir::Etc::sourceparts=-",
+            f"--option=Dir::State::lists={directory / 'lists'}",
+            "--option=Dir::State::status=/dev/null",
+            f"--option=Dir::Cache={directory}",
+            "--option=Acquire::Languages=none",
+        ]
+        _apt_get(directory, *options, "update")
+        _apt_get(directory, *options, "download", "docker.io", "containerd")
+        _unpack(directory, root)
+    return [root / "usr" / "sbin", root / "usr" / "bin"]
 
 
 def _copy_toolchain(prefix: Path, workspace: Path) -> None:

@@ -5,14 +5,20 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import time
 import urllib.error
 import urllib.request
 
+import stand_ins
+
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 DOCKERFILE = ROOT / "docker" / "Dockerfile"
+SUITE = re.search(r"ARG BASE_IMAGE=debian:(\w+)-slim", DOCKERFILE.read_text())[1]
+# The first Docker that reads the health check's --start-interval.
+DOCKER_MIN = 25
 PATIENCE_S = 60
 GUEST = ["-e", "RABBITMQ_DEFAULT_USER=guest", "-e", "RABBITMQ_DEFAULT_PASS=guest"]
 
@@ -36,6 +42,8 @@ class Engine:
     def open(self):
         if not self.answers():
             self.start()
+        if is_too_old(self.run("version", "-f", "{{.Server.Version}}")):
+            raise Skip(f"the engine that runs here is older than Docker {DOCKER_MIN}")
         # Newer command lines need a plugin to build; Debian's older one does not.
         self.builder = next(
             (
@@ -69,6 +77,11 @@ class Engine:
             install("engine")
         if not shutil.which("dockerd"):
             raise Skip("no container engine answers, and dockerd is not installed")
+        path = os.environ["PATH"]
+        if is_too_old(subprocess.check_output(["dockerd", "--version"], text=True)):
+            install("base-image")
+            newer = stand_ins.make_engine(self.folder / "engine-programs", SUITE)
+            path = os.pathsep.join([*map(str, newer), path])
         socket = f"unix://{self.folder}/engine.sock"
         self.environment["DOCKER_HOST"] = socket
         log = open(self.folder / "engine.log", "w")
@@ -84,6 +97,7 @@ class Engine:
                 "--pidfile",
                 str(self.folder / "engine.pid"),
             ],
+            env=dict(os.environ, PATH=path),
             stdout=log,
             stderr=log,
         )
@@ -121,14 +135,14 @@ class Engine:
         if ran.returncode != 0:
             raise AssertionError(f"the image is not built:\n{ran.stdout or 'see above'}")
 
-    def has_start_interval(self):
-        """Docker 25 added the health check's start interval."""
-        return int(self.run("version", "-f", "{{.Server.Version}}").split(".")[0]) >= 25
-
     def close(self):
         if self.daemon is not None:
             self.daemon.terminate()
             self.daemon.wait()
+
+
+def is_too_old(version):
+    return int(re.search(r"\d+", version)[0]) < DOCKER_MIN
 
 
 def install(what):

@@ -10,7 +10,6 @@ import time
 import urllib.error
 
 from test_kit import (
-    DOCKERFILE,
     PATIENCE_S,
     Skip,
     api,
@@ -346,9 +345,9 @@ def tls_listener_line(engine, image, folder):
         until("the line is logged", lambda: line in "\n".join(logged(engine, container)))
 
 
-def seconds_from_ready_to_healthy(engine, image, options):
+def seconds_from_ready_to_healthy(engine, image):
     since = str(int(time.time()))
-    container = engine.run("run", "-d", *options, image)
+    container = engine.run("run", "-d", image)
     try:
         wait_until_healthy(engine, container)
         lines = logged(engine, container, "--timestamps")
@@ -366,14 +365,9 @@ def seconds_from_ready_to_healthy(engine, image, options):
 
 def quick_health(engine, image, folder):
     """The image's own check turns healthy within a second of the ready line."""
-    options = []
-    if not engine.has_start_interval():
-        interval = re.search(r"--start-interval=(\S+)", DOCKERFILE.read_text())[1]
-        options = ["--health-interval", interval]
-        say(f"this engine has no start interval, so the check runs every {interval} throughout")
     # A busy machine can delay one start, but a wrong interval delays all.
     deadline = time.monotonic() + PATIENCE_S
-    while (delay := seconds_from_ready_to_healthy(engine, image, options)) >= 1:
+    while (delay := seconds_from_ready_to_healthy(engine, image)) >= 1:
         assert time.monotonic() < deadline, f"healthy only {delay:.1f} s after the ready line"
     say(f"ready to healthy: {delay * 1000:.0f} ms")
 
