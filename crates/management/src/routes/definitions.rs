@@ -5,7 +5,7 @@ mod simulation;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use auth::HashedPassword;
+use auth::{HashingAlgorithm, hash_definitions};
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -216,8 +216,9 @@ async fn import(
 ) -> Result<Response> {
     let body = body.read(LARGE_BYTES_MAX).await?;
     let user = caller.stored_user().cloned();
+    let algorithm = api.options().hashing_algorithm;
     let read = move |metadata: &Metadata| {
-        let (definitions, unknown) = parse(&body, metadata)?;
+        let (definitions, unknown) = parse(&body, metadata, algorithm)?;
         let mut plan = cluster_plan(&definitions, metadata, user.as_ref())?;
         plan.report.warnings.extend(unknown);
         Ok(plan)
@@ -297,8 +298,9 @@ async fn import_vhost(
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
     let body = body.read(LARGE_BYTES_MAX).await?;
+    let algorithm = api.options().hashing_algorithm;
     let read = move |metadata: &Metadata| {
-        let (definitions, unknown) = parse(&body, metadata)?;
+        let (definitions, unknown) = parse(&body, metadata, algorithm)?;
         let mut plan = definitions.plan_in(metadata, &vhost)?;
         plan.report.warnings.extend(unknown);
         Ok(plan)
@@ -308,7 +310,11 @@ async fn import_vhost(
 
 /// Parses definitions from a JSON body, or from the first part of a multipart form. Also returns
 /// warnings about unknown fields.
-fn parse(body: &[u8], metadata: &Metadata) -> Result<(Definitions, Vec<ImportNote>)> {
+fn parse(
+    body: &[u8],
+    metadata: &Metadata,
+    algorithm: HashingAlgorithm,
+) -> Result<(Definitions, Vec<ImportNote>)> {
     let json = first_part(body).unwrap_or(body);
     // RabbitMQ imports nothing and succeeds, which hides the failure that left the file empty.
     if json.is_empty() {
@@ -331,8 +337,8 @@ fn parse(body: &[u8], metadata: &Metadata) -> Result<(Definitions, Vec<ImportNot
         let entry = parse_value().ok().and_then(|value| malformed_entry(&value));
         ApiError::bad_request(entry.unwrap_or_else(|| error.to_string()))
     })?;
-    definitions.hash_passwords(|name, password| {
-        HashedPassword::hash_for_storage(metadata.user(&UserName::new(name)), password)
+    hash_definitions(&mut definitions, algorithm, |name| {
+        metadata.user(&UserName::new(name))
     });
     for user in definitions.users.iter().flatten() {
         decode_base64(&user.password_hash)?;
@@ -454,12 +460,17 @@ fn import_error(error: &ImportError) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use auth::HashingAlgorithm;
+    use auth::HashedPassword;
 
     use super::*;
 
     fn parse(body: &[u8]) -> Result<Definitions> {
-        super::parse(body, &Metadata::new(Default::default())).map(|(definitions, _)| definitions)
+        super::parse(
+            body,
+            &Metadata::new(Default::default()),
+            HashingAlgorithm::default(),
+        )
+        .map(|(definitions, _)| definitions)
     }
 
     #[test]

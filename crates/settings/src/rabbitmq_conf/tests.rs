@@ -83,6 +83,14 @@ fn settings_are_applied_in_rabbitmqs_notation() {
         ("heartbeat = 30 # seconds", "limits.heartbeat = 30s"),
         ("# first\rheartbeat = 0\r", "limits.heartbeat = off"),
         ("heartbeat = x\nheartbeat = 5", "limits.heartbeat = 5s"),
+        (
+            "password_hashing_module = rabbit_password_hashing_pbkdf2_sha256",
+            "auth.hashing_algorithm = pbkdf2_sha256",
+        ),
+        (
+            "password_hashing_module = rabbit_password_hashing_sha256",
+            "",
+        ),
         ("max_channels = 64", "limits.channel_max = 64"),
         (
             "consumer_timeout_response = notify_consumer",
@@ -420,6 +428,7 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
         ("default_users.app.password = pw", true),
         ("default_users.app.password = pw\ndefault_pass = own", true),
         ("listeners.tpc.default = 5673", true),
+        ("auth_cache.cached_backnd = http", true),
         ("definitions.local.file = /d.json", true),
         ("definitions.https.url = https://example.org/d.json", false),
     ] {
@@ -431,6 +440,67 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
 fn an_unusable_back_end_is_a_warning_if_another_source_chooses_the_back_ends() {
     let setup = conf("auth_backends.1 = ldap").set("auth.backends=internal");
     assert_eq!(setup.severities(), [false]);
+}
+
+#[test]
+fn an_unread_key_of_a_back_end_is_an_error_if_that_back_end_is_used() {
+    let ldap = "auth_backends.1.authn = ldap\nauth_backends.1.authz = internal\n\
+                auth_ldap.servers.1 = a.example\n\
+                auth_ldap.user_dn_pattern = cn=${username},dc=example";
+    let oauth2 = "auth_backends.1 = oauth2\nauth_oauth2.resource_server_id = mq\n\
+                  auth_oauth2.issuer = https://idp.example";
+    let http = "auth_backends.1.authn = http\nauth_backends.1.authz = internal\n\
+                auth_http.user_path = http://localhost/u";
+    for (backend, name, value) in [
+        (ldap, "auth_ldap.use_sssl", "true"),
+        (ldap, "auth_ldap.queries.vhost_access", "x"),
+        (ldap, "auth_ldap.ssl_options.verify", "verify_none"),
+        (oauth2, "auth_oauth2.algorithm.1", "ES256"),
+        (oauth2, "auth_oauth2.verify_audience", "true"),
+        (oauth2, "auth_oauth2.https.depth", "1"),
+        (http, "auth_http.topic_paht", "http://localhost/t"),
+    ] {
+        let line = format!("{name} = {value}");
+        assert_eq!(conf(&line).severities(), [false], "{name}");
+        let used = conf(&format!("{line}\n{backend}")).loaded();
+        let errors = used.security_errors().concat();
+        assert!(
+            errors.contains(&format!("rabbitmq.conf:1: {name} ")),
+            "{name}: {errors}"
+        );
+    }
+    let harmless = "auth_ldap.connection_pool_size = 9\nauth_ldap.log = true\n\
+                    auth_ldap.anon_auth = false";
+    assert!(conf(&format!("{harmless}\n{ldap}")).severities().is_empty());
+}
+
+#[test]
+fn the_report_says_what_a_cut_off_node_does_with_its_clients() {
+    let setup = conf("cluster_partition_handling = pause_minority");
+    assert_eq!(setup.severities(), [false]);
+    let findings = setup.loaded().findings();
+    assert!(
+        findings[0].text.contains("keeps its clients"),
+        "{findings:?}"
+    );
+}
+
+#[test]
+fn a_listener_on_a_unix_socket_is_an_error_that_names_the_line() {
+    for prefix in ["unix", "local"] {
+        let text = format!("listeners.tcp.1 = 5672\nlisteners.tcp.2 = {prefix}:/run/mq.sock:0");
+        let error = conf(&text).error();
+        assert!(error.contains("rabbitmq.conf:2:"), "{error}");
+        assert!(error.contains("Unix sockets are not supported"), "{error}");
+    }
+}
+
+#[test]
+fn a_hashing_module_that_stores_no_new_password_here_is_an_error() {
+    for module in ["rabbit_password_hashing_md5", "a_plugin"] {
+        let error = conf(&format!("password_hashing_module = {module}")).error();
+        assert!(error.contains("rabbitmq.conf:1:"), "{error}");
+    }
 }
 
 #[test]

@@ -45,8 +45,9 @@ async fn of_cluster(
     body: RequestBody,
 ) -> Result<Json<management_api::ImportPlan>> {
     let body = body.read(LARGE_BYTES_MAX).await?;
+    let algorithm = api.options().hashing_algorithm;
     preview(&api, move |metadata| {
-        let (definitions, unknown) = parse(&body, metadata)?;
+        let (definitions, unknown) = parse(&body, metadata, algorithm)?;
         let mut plan = cluster_plan(&definitions, metadata, caller.stored_user())?;
         plan.report.warnings.extend(unknown);
         Ok(plan)
@@ -62,8 +63,9 @@ async fn of_vhost(
     let vhost = VhostName::new(vhost);
     api.broker().metadata().vhost(&vhost)?;
     let body = body.read(LARGE_BYTES_MAX).await?;
+    let algorithm = api.options().hashing_algorithm;
     preview(&api, move |metadata| {
-        let (definitions, unknown) = parse(&body, metadata)?;
+        let (definitions, unknown) = parse(&body, metadata, algorithm)?;
         let mut plan = definitions.plan_in(metadata, &vhost)?;
         plan.report.warnings.extend(unknown);
         Ok(plan)

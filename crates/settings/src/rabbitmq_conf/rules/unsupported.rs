@@ -8,13 +8,6 @@ pub(super) const RULES: Table = &[
         Rule::Unsupported("", "new passwords are not validated"),
     ),
     (
-        "password_hashing_module",
-        Rule::Unsupported(
-            "rabbit_password_hashing_sha256",
-            "new passwords are hashed with SHA-256; imported hashes keep their algorithm",
-        ),
-    ),
-    (
         "default_policies.**",
         Rule::Unsupported(
             "",
@@ -31,6 +24,15 @@ pub(super) const RULES: Table = &[
             "",
             "peers are not discovered; the node is standalone unless the `cluster` section of \
              broker.yaml lists its peers",
+        ),
+    ),
+    (
+        "cluster_partition_handling cluster_partition_handling.pause_if_all_down.**",
+        Rule::Unsupported(
+            "",
+            "a node that is cut off from the majority does not pause: it keeps its clients for \
+             `cluster.node_timeout`, and then closes those that use more than its own durable \
+             classic queues",
         ),
     ),
     (
