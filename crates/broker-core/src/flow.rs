@@ -52,6 +52,11 @@
 //! clients that publish before they acknowledge ([`WorkerAllowance`]).
 //!
 //! A [`WriteWindow`] slows publishers to the speed of the disks.
+//!
+//! # Exemptions
+//!
+//! Work that a full queue or disk needs in order to drain must not wait for it. [`exemption()`] says
+//! which limits such work passes.
 
 mod admission;
 mod capacity;
@@ -60,6 +65,7 @@ mod client;
 mod delivery_window;
 mod disk_limit;
 mod disk_weight;
+mod exemption;
 mod hold_timeout;
 mod in_flight;
 mod log_messages;
@@ -82,8 +88,9 @@ pub use channel_block::{
 };
 pub use client::{ClientFlow, SignalMode};
 pub use delivery_window::{DeliveryWindow, delivery_window_bytes};
-pub use disk_limit::{DiskDecision, DiskLimit, DiskPass, WorkerAllowance};
+pub use disk_limit::{DiskDecision, DiskLimit, WorkerAllowance};
 pub use disk_weight::{DiskWeight, message_weight};
+pub use exemption::{Claim, DiskPass, DiskStanding, Exemption, exemption};
 pub use hold_timeout::{GivenUpSpace, HoldTimeout, TimeoutAction, Waiter};
 pub use in_flight::{IN_FLIGHT_EXEMPT_BYTES, InFlightKind, InFlightUsage, in_flight_limit};
 pub use log_messages::{

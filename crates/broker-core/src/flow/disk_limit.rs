@@ -98,17 +98,6 @@ impl DiskDecision {
     }
 }
 
-/// How far a publish or a commit may pass a disk limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskPass {
-    /// Not at all.
-    None,
-    /// Within the [`WorkerAllowance`], because its connection has a delivery to acknowledge.
-    Worker,
-    /// Always, because it removes as much as it adds.
-    Neutral,
-}
-
 /// The space that workers may use once a limit has held all publishers: a tenth of the limit, beyond
 /// the usage at that time. It is a fixed level of the usage, so only removals renew it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use broker_core::Timestamp;
+use broker_core::flow::{Claim, Exemption};
 use broker_core::metadata::{ConnectionId, QueueId};
 
 use super::parked::{ParkedContent, ParkedPublish};
@@ -52,7 +53,8 @@ impl RetryPasses {
 impl AdmissionState {
     /// Returns whether nothing holds the queue's publishers that a pass does not cover.
     pub(super) fn accepts_retries(&self, context: &QueueContext) -> bool {
-        self.accepts_commit_parts(context) && !self.is_beyond_disk_allowance()
+        self.accepts_commit_parts(context)
+            && self.exemption(Claim::Retry) == Exemption::CapacityAndDiskLimit
     }
 
     /// Returns whether a connection can publish another message with a pass.

@@ -117,13 +117,9 @@ impl WaitingCommit {
             }
             // Weighing may read messages from the disk, so it is done at most once.
             let is_neutral = *neutrality.get_or_insert_with(|| self.commit.is_disk_neutral(node));
-            let pass = if is_neutral {
-                DiskPass::Neutral
-            } else if self.commit.is_of_worker(node, &channel.connection, queue) {
-                DiskPass::Worker
-            } else {
-                DiskPass::None
-            };
+            let pass = DiskPass::strongest(is_neutral, || {
+                self.commit.is_of_worker(node, &channel.connection, queue)
+            });
             if !admission.holds_commit(node.context(), queue, load, has_had_turn, pass) {
                 continue;
             }

@@ -43,7 +43,11 @@ impl Commit {
         connection: &ConnectionState,
         target: &Queue,
     ) -> bool {
-        let settled = self.parts.settlements.iter().flat_map(|(_, own)| own);
+        let settled = self
+            .parts
+            .settlements
+            .iter()
+            .flat_map(|(_, deliveries)| deliveries);
         node.context().flow.disk.may_hold()
             && (drains_other_queue(node, settled, target) || is_worker(node, connection, target))
     }
@@ -58,15 +62,8 @@ impl Channel {
         may_be_held: impl FnOnce() -> bool,
     ) -> DiskPass {
         let connection = &self.state.connection;
-        if prepared.is_disk_neutral {
-            DiskPass::Neutral
-        } else if connection.flow.consumes()
-            && may_be_held()
-            && is_worker(&self.node, connection, target)
-        {
-            DiskPass::Worker
-        } else {
-            DiskPass::None
-        }
+        DiskPass::strongest(prepared.is_disk_neutral, || {
+            connection.flow.consumes() && may_be_held() && is_worker(&self.node, connection, target)
+        })
     }
 }
