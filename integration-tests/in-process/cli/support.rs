@@ -1,61 +1,39 @@
 //! An in-process broker with HTTP listeners on free ports, and helpers that run `sluicectl` on it.
 
+#[path = "../../../crates/management/tests/test_broker/server.rs"]
+mod server;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use broker::{Broker, Session, Signal};
-use management::{Management, ManagementOptions};
+use broker::{Session, Signal};
+use management::ManagementOptions;
 use management_api::{Client, ClientOptions};
-use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::test_broker;
+use self::server::NODE;
+pub(crate) use self::server::TestServer;
 
 /// The timeout of every wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A broker with its HTTP listeners. Dropping it stops them and removes the data.
-pub(crate) struct TestServer {
-    pub(crate) api: SocketAddr,
-    pub(crate) metrics: SocketAddr,
-    broker: Broker,
-    management: Management,
-    shutdown: CancellationToken,
-    dir: TempDir,
-    _shutdown: DropGuard,
-    runtime: Runtime,
-}
 
 impl TestServer {
     /// A broker with vhost `/` and user guest, who may do everything.
     pub(crate) fn start() -> Self {
         let runtime = Runtime::new().expect("a runtime");
-        let dir = tempfile::tempdir().expect("a folder");
-        let shutdown = CancellationToken::new();
-        let broker = runtime.block_on(test_broker::open(&dir.path().join("data")));
-        let mut options = ManagementOptions::new("rabbit@test");
-        options.data_dir = dir.path().to_owned();
-        let entered = runtime.enter();
-        let management = test_broker::management(&broker, options);
-        let (api, metrics) = test_broker::serve(&management, &shutdown);
-        drop(entered);
-        Self {
-            api,
-            metrics,
-            broker,
-            management,
-            shutdown: shutdown.clone(),
-            dir,
-            _shutdown: shutdown.drop_guard(),
-            runtime,
-        }
+        let mut server = runtime.block_on(Self::open(Some("data"), ManagementOptions::new(NODE)));
+        server.runtime = Some(runtime);
+        server
+    }
+
+    fn runtime(&self) -> &Runtime {
+        self.runtime.as_ref().expect("`start` has set it")
     }
 
     pub(crate) fn set_disk_alarm(&self, is_raised: bool) {
-        let _runtime = self.runtime.enter();
+        let _runtime = self.runtime().enter();
         self.broker.simulate_alarms(None, Some(is_raised));
     }
 
@@ -65,7 +43,7 @@ impl TestServer {
 
     /// Also serves the HTTP API over TLS, and returns the port.
     pub(crate) fn listen_tls(&self, options: &tls::TlsOptions) -> u16 {
-        let _runtime = self.runtime.enter();
+        let _runtime = self.runtime().enter();
         let acceptor = tls::TlsAcceptor::load(options).expect("valid certificates");
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
         let server = self
@@ -98,16 +76,13 @@ impl TestServer {
 
     /// Opens a client session with this peer port.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
-        let session = self
-            .broker
-            .open_session(test_broker::session_options(peer_port));
-        session.expect("a session")
+        self.connect_with(peer_port, amqp::Table::default())
     }
 
     /// The next signal of the broker to this connection.
     pub(crate) fn next_signal(&self, session: &mut Session) -> Signal {
         let signal = async { tokio::time::timeout(TIMEOUT, session.next_signal()).await };
-        self.runtime.block_on(signal).expect("a signal")
+        self.runtime().block_on(signal).expect("a signal")
     }
 
     /// Runs `sluicectl` with arguments that are separated by single spaces.

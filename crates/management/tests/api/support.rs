@@ -1,48 +1,26 @@
 //! A broker with its HTTP side on free ports, and a client that knows just enough HTTP.
 
+#[path = "../test_broker/server.rs"]
+mod server;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use broker::{Broker, Session, SessionOptions};
+use broker::Session;
 use management::ManagementOptions;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use test_kit::http::{Answer, basic_credentials, encode_request, read_answer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::test_broker;
-
-pub(crate) const NODE: &str = "rabbit@test";
-
-/// A broker with its HTTP listeners. Dropping it stops them and removes the data.
-pub(crate) struct TestServer {
-    pub(crate) broker: Broker,
-    pub(crate) api: SocketAddr,
-    pub(crate) metrics: SocketAddr,
-    _shutdown: DropGuard,
-    _dir: TempDir,
-}
+pub(crate) use self::server::{NODE, TestServer};
 
 impl TestServer {
     /// A broker with vhost `/` and user guest, who may do everything.
     pub(crate) async fn start() -> Self {
-        let dir = tempfile::tempdir().expect("a folder");
-        let broker = test_broker::open(dir.path()).await;
         let mut options = ManagementOptions::new(NODE);
-        options.data_dir = dir.path().to_owned();
         options.cors.allow_origins = vec!["https://allowed.example".into()];
-        let management = test_broker::management(&broker, options);
-        let shutdown = CancellationToken::new();
-        let (api, metrics) = test_broker::serve(&management, &shutdown);
-        Self {
-            broker,
-            api,
-            metrics,
-            _shutdown: shutdown.drop_guard(),
-            _dir: dir,
-        }
+        Self::open(None, options).await
     }
 
     /// The administrator's client.
@@ -86,15 +64,10 @@ impl TestServer {
         self.user(name, "pw")
     }
 
-    /// Opens a session as a client on the network would.
+    /// Opens the session of a client named `test-app`.
     pub(crate) fn connect(&self, peer_port: u16) -> Session {
-        let session = self.broker.open_session(SessionOptions {
-            client_properties: [("connection_name", amqp::Value::from("test-app"))]
-                .into_iter()
-                .collect(),
-            ..test_broker::session_options(peer_port)
-        });
-        session.expect("a session")
+        let name = ("connection_name", amqp::Value::from("test-app"));
+        self.connect_with(peer_port, [name].into_iter().collect())
     }
 }
 
