@@ -52,13 +52,24 @@ impl TestCluster {
 
     /// Starts nodes that each have one setting of their own.
     pub(crate) fn with_own_setting(nodes: u64, setting: fn(u64) -> String) -> TestCluster {
+        TestCluster::with_launchers(nodes, |number| (Vec::new(), vec![setting(number)]))
+    }
+
+    /// Starts each node through the launcher and with the settings that `node` returns for its number.
+    pub(crate) fn with_launchers(
+        nodes: u64,
+        node: impl Fn(u64) -> (Vec<String>, Vec<String>),
+    ) -> TestCluster {
         let mut cluster = TestCluster::of_nodes(0, &[]);
         cluster.addresses = free_addresses(nodes);
         let members = &cluster.members(1..=nodes);
         cluster.nodes = thread::scope(|scope| {
             let starting = (1..=nodes).map(|number| {
-                let (address, own) = (cluster.address(number), setting(number));
-                scope.spawn(move || start_node(number, address, members, None, &[own.as_str()]))
+                let (address, (launcher, settings)) = (cluster.address(number), node(number));
+                scope.spawn(move || {
+                    let settings = Vec::from_iter(settings.iter().map(String::as_str));
+                    launch_node(number, address, members, &launcher, &settings)
+                })
             });
             let started = Vec::from_iter(starting).into_iter().map(|node| node.join());
             Vec::from_iter(started.map(|node| node.expect("The node must start.")))
@@ -75,7 +86,7 @@ impl TestCluster {
     pub(crate) fn behind_proxies_with(settings: &[&str]) -> (TestCluster, Vec<DelayProxy>) {
         let addresses = free_addresses(NODES);
         let proxies = Vec::from_iter(addresses.iter().copied().map(DelayProxy::start));
-        let members = member_list(&Vec::from_iter(proxies.iter().map(|own| own.address)));
+        let members = member_list(&Vec::from_iter(proxies.iter().map(|proxy| proxy.address)));
         let cluster = TestCluster::of(addresses, &members, None, Machines::default(), settings);
         (cluster, proxies)
     }
@@ -287,6 +298,10 @@ impl TestCluster {
         &self.nodes[number as usize - 1]
     }
 
+    pub(crate) fn node_mut(&mut self, number: u64) -> &mut BrokerProcess {
+        &mut self.nodes[number as usize - 1]
+    }
+
     /// Returns the nodes' network. Panics unless they run in network namespaces.
     pub(crate) fn net(&self) -> &Net {
         self.net
@@ -397,7 +412,9 @@ impl TestCluster {
         let wanted = (1, NODES - 1);
         self.expect_of_members(queues, "that lead or follow", &wanted, |members| {
             let count = |state| {
-                let in_state = members.iter().filter(|own| own["Raft State"] == state);
+                let in_state = members
+                    .iter()
+                    .filter(|member| member["Raft State"] == state);
                 in_state.count() as u64
             };
             (count("leader"), count("follower"))
@@ -561,38 +578,43 @@ fn start_node(
     machine: Option<Vec<String>>,
     further: &[&str],
 ) -> BrokerProcess {
+    let Some(machine) = machine else {
+        return launch_node(number, address, members, &[], further);
+    };
+    let launcher: Vec<String> = Net::launcher(number).into_iter().chain(machine).collect();
+    // The same after each start, so that clients find it again.
+    let amqp = format!(
+        "listeners.amqp={}",
+        SocketAddr::new(address.ip(), AMQP_PORT)
+    );
+    let management = format!("listeners.management={}", SocketAddr::new(address.ip(), 0));
+    let settings: [&str; 4] = [
+        &amqp,
+        &management,
+        "auth.loopback_users=[]",
+        "disk.free_limit=16MiB",
+    ];
+    let settings = [&settings, further].concat();
+    launch_node(number, address, members, &launcher, &settings)
+}
+
+fn launch_node(
+    number: u64,
+    address: SocketAddr,
+    members: &str,
+    launcher: &[String],
+    further: &[&str],
+) -> BrokerProcess {
     let node = format!("cluster.node={number}");
     let listener = format!("listeners.cluster={address}");
     let environment = [
         ("SLUICEMQ__CLUSTER__NODES", members),
         ("SLUICEMQ__CLUSTER__SECRET", SECRET),
     ];
-    if let Some(machine) = machine {
-        let launcher: Vec<String> = Net::launcher(number).into_iter().chain(machine).collect();
-        let launcher: Vec<&str> = launcher.iter().map(String::as_str).collect();
-        // The same after each start, so that clients find it again.
-        let amqp = format!(
-            "listeners.amqp={}",
-            SocketAddr::new(address.ip(), AMQP_PORT)
-        );
-        let management = format!("listeners.management={}", SocketAddr::new(address.ip(), 0));
-        let settings: [&str; 6] = [
-            &node,
-            &listener,
-            &amqp,
-            &management,
-            "auth.loopback_users=[]",
-            "disk.free_limit=16MiB",
-        ];
-        let settings = [&settings, further].concat();
-        return BrokerProcess::start_with_launcher(&launcher, &settings, &environment);
-    }
+    let launcher = Vec::from_iter(launcher.iter().map(String::as_str));
     let settings: [&str; 2] = [&node, &listener];
-    let settings: Vec<&str> = settings
-        .into_iter()
-        .chain(further.iter().copied())
-        .collect();
-    BrokerProcess::start_with_env(&settings, &environment)
+    let settings = [&settings, further].concat();
+    BrokerProcess::start_with_launcher(&launcher, &settings, &environment)
 }
 
 fn member_list(addresses: &[SocketAddr]) -> String {

@@ -26,7 +26,7 @@ use self::policy_files::PolicyFiles;
 use crate::clients::{Clients, LOAD_QUEUES, load_queue};
 use crate::history::{EventKind, History};
 use crate::invariants::{confirmed_is_not_lost, order_is_kept};
-use crate::local_cluster::{NODES, others};
+use crate::local_cluster::{NODES, TestCluster, others};
 
 const PREVIOUS_BINARY: &str = "SLUICEMQ_TEST_PREVIOUS_BINARY";
 const PREVIOUS_VERSION: &str = "0.5.0";
@@ -41,37 +41,59 @@ const RECOVERY: Duration = Duration::from_secs(60);
 /// Runs the program at `$0` as long as it exists, and afterwards the broker under test, `$1`.
 const LAUNCHER: &str = r#"if [ -e "$0" ]; then shift; exec "$0" "$@"; fi; exec "$@""#;
 
-/// A node that runs the previous release until its binary is replaced.
-struct Node {
-    process: BrokerProcess,
-    /// Holds the link to the previous release, while the node runs that.
+/// A link to the previous release. A node that is launched through it runs that release while it exists.
+struct ReleaseLink {
     directory: TempDir,
 }
 
-impl Node {
-    fn start(previous_binary: &Path, settings: &[String]) -> Node {
+impl ReleaseLink {
+    fn to(previous_binary: &Path) -> ReleaseLink {
         let directory = tempfile::tempdir().expect("A temporary directory.");
-        let link = directory.path().join("sluicemq");
-        symlink(previous_binary, &link).expect("A link can be made.");
-        let launcher = ["sh", "-c", LAUNCHER, link.to_str().expect("UTF-8.")];
-        let settings = Vec::from_iter(settings.iter().map(String::as_str));
-        Node {
-            process: BrokerProcess::start_with_launcher(&launcher, &settings, &[]),
-            directory,
-        }
+        let link = ReleaseLink { directory };
+        link.create(previous_binary);
+        link
     }
 
-    fn link(&self) -> PathBuf {
+    fn path(&self) -> PathBuf {
         self.directory.path().join("sluicemq")
     }
 
-    fn runs_previous(&self) -> bool {
-        self.link().exists()
+    fn launcher(&self) -> [String; 4] {
+        let path = self.path();
+        ["sh", "-c", LAUNCHER, path.to_str().expect("UTF-8.")].map(str::to_owned)
     }
 
+    fn create(&self, previous_binary: &Path) {
+        symlink(previous_binary, self.path()).expect("A link can be made.");
+    }
+
+    fn remove(&self) {
+        std::fs::remove_file(self.path()).expect("The link can be removed.");
+    }
+
+    fn exists(&self) -> bool {
+        self.path().exists()
+    }
+
+    fn node<'a>(&'a self, process: &'a BrokerProcess) -> Node<'a> {
+        Node {
+            process,
+            link: self,
+        }
+    }
+}
+
+/// A node of either release.
+#[derive(Clone, Copy)]
+struct Node<'a> {
+    process: &'a BrokerProcess,
+    link: &'a ReleaseLink,
+}
+
+impl Node<'_> {
     /// Returns the version and the commit of the program that the node runs.
     fn release(&self) -> Value {
-        let version = if self.runs_previous() {
+        let version = if self.link.exists() {
             PREVIOUS_VERSION
         } else {
             VERSION
@@ -124,8 +146,11 @@ impl Node {
     }
 }
 
-struct Cluster {
-    nodes: Vec<Node>,
+/// A cluster during its upgrade, and what it must keep.
+struct Upgrade {
+    cluster: TestCluster,
+    /// In the order of the nodes.
+    links: [ReleaseLink; 3],
     files: PolicyFiles,
     history: History,
     /// The texts that the stream, the queue `backlog` and node 1's `classic` have confirmed.
@@ -134,30 +159,24 @@ struct Cluster {
     classic: Vec<String>,
 }
 
-impl Cluster {
+impl Upgrade {
     /// Starts three nodes of the previous release, which keep their AMQP ports across restarts.
-    fn start(previous_binary: &Path, further: &[&str]) -> Cluster {
-        let (links, amqp) = (free_addresses(NODES), free_addresses(NODES));
-        let members = format!("1@{},2@{},3@{}", links[0], links[1], links[2]);
-        let files = PolicyFiles::new();
-        let nodes: Vec<Node> = std::thread::scope(|scope| {
-            let starting = [0_usize, 1, 2].map(|index| {
-                let mut settings = vec![
-                    format!("cluster.node={}", index + 1),
-                    format!("cluster.nodes={members}"),
-                    "cluster.secret=known to all three nodes".to_owned(),
-                    format!("listeners.cluster={}", links[index]),
-                    format!("listeners.amqp={}", amqp[index]),
-                    format!("node.zone=zone-{}", index + 1),
-                    files.setting(),
-                ];
-                settings.extend(further.iter().map(|own| (*own).to_owned()));
-                scope.spawn(move || Node::start(previous_binary, &settings))
-            });
-            Vec::from(starting.map(|node| node.join().expect("The node must start.")))
+    fn start(previous_binary: &Path, further: &[&str]) -> Upgrade {
+        let links = ALL.map(|_| ReleaseLink::to(previous_binary));
+        let (amqp, files) = (free_addresses(NODES), PolicyFiles::new());
+        let cluster = TestCluster::with_launchers(NODES, |number| {
+            let index = number as usize - 1;
+            let mut settings = vec![
+                format!("listeners.amqp={}", amqp[index]),
+                format!("node.zone=zone-{number}"),
+                files.setting(),
+            ];
+            settings.extend(further.iter().map(|setting| (*setting).to_owned()));
+            (Vec::from(links[index].launcher()), settings)
         });
-        Cluster {
-            nodes,
+        Upgrade {
+            cluster,
+            links,
             files,
             history: History::default(),
             streamed: Vec::new(),
@@ -166,8 +185,17 @@ impl Cluster {
         }
     }
 
-    fn node(&self, number: u64) -> &Node {
-        &self.nodes[number as usize - 1]
+    fn link(&self, number: u64) -> &ReleaseLink {
+        &self.links[number as usize - 1]
+    }
+
+    fn node(&self, number: u64) -> Node<'_> {
+        self.link(number).node(self.cluster.node(number))
+    }
+
+    /// Returns whether a node has the previous release, even one that is down.
+    fn is_mixed(&self) -> bool {
+        self.links.iter().any(ReleaseLink::exists)
     }
 
     fn declare(&self) {
@@ -191,32 +219,31 @@ impl Cluster {
     }
 
     /// Stops one node, and checks the cluster without it.
-    fn stop(&mut self, number: u64) -> &mut Node {
-        let index = number as usize - 1;
+    fn stop(&mut self, number: u64) {
         self.node(number).sluicectl("await_online_quorum_plus_one");
-        let status = self.nodes[index].process.terminate();
-        assert!(status.success(), "node {number}: {status}");
+        self.cluster.terminate_nodes(&[number]);
         self.check(&format!("node {number} is down"), &others(number));
-        &mut self.nodes[index]
     }
 
     fn upgrade(&mut self, number: u64) {
-        let node = self.stop(number);
-        std::fs::remove_file(node.link()).expect("The link can be removed.");
-        node.process.restart();
-        node.sluicectl("health ready");
+        self.stop(number);
+        self.link(number).remove();
+        self.cluster.restart_with(number, &[]);
+        self.node(number).sluicectl("health ready");
         self.check(&format!("node {number} is upgraded"), &ALL);
     }
 
     /// Returns an upgraded node to the previous release. That release must refuse the directory, whose
     /// formats are newer, and so begins with an empty one.
     fn go_back(&mut self, number: u64, previous_binary: &Path) {
-        let node = self.stop(number);
-        symlink(previous_binary, node.link()).expect("A link can be made.");
-        node.process.expect_unready_start(None, &[], NEWER_FORMAT);
-        node.process.empty_disk();
-        node.process.restart();
-        node.sluicectl("health ready");
+        self.stop(number);
+        self.link(number).create(previous_binary);
+        self.cluster
+            .node(number)
+            .expect_unready_start(None, &[], NEWER_FORMAT);
+        self.cluster.empty_disk(number);
+        self.cluster.restart_with(number, &[]);
+        self.node(number).sluicectl("health ready");
         self.check(&format!("node {number} has gone back"), &ALL);
     }
 
@@ -264,7 +291,7 @@ impl Cluster {
 
     /// Checks that no node passes a filter to a leader that might not know it.
     fn expect_no_ignored_filter(&self, running: &[u64]) {
-        if !self.nodes.iter().any(Node::runs_previous) {
+        if !self.is_mixed() {
             return;
         }
         let request = json!({"to": {"queue": "out"}, "filter": {"type": "none"}});
@@ -278,9 +305,8 @@ impl Cluster {
     /// Checks that the flag is off while a node has the previous release, even one that is down, and
     /// that it then turns on by itself.
     fn expect_flag(&self, state: &str) {
-        let is_mixed = self.nodes.iter().any(Node::runs_previous);
-        for node in &self.nodes {
-            if is_mixed {
+        for node in ALL.map(|number| self.node(number)) {
+            if self.is_mixed() {
                 assert!(!node.has_flag(), "{FLAG} is on: {state}");
             } else {
                 expect_after(RECOVERY, FLAG, &true, || node.has_flag());
@@ -371,25 +397,23 @@ impl Cluster {
             expect_in_order(texts, || channel.get_soon(queue).text());
         }
         work_queues::expect_all_kept(self.node(2), &self.backlog);
-        for node in &self.nodes {
+        for node in ALL.map(|number| self.node(number)) {
             let log = node.process.stderr_tail();
             assert!(!log.contains("task panicked"), "{log}");
         }
     }
 }
 
-impl Drop for Cluster {
+impl Drop for Upgrade {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for (number, node) in ALL.iter().zip(&self.nodes) {
-                println!("node {number}:\n{}", node.process.stderr_tail());
-            }
+            println!("{}", self.cluster.logs());
         }
     }
 }
 
 /// Checks that a node knows the zones of all nodes, including one that is down.
-fn expect_zones(node: &Node) {
+fn expect_zones(node: Node<'_>) {
     let expected = ALL.map(|number| json!(format!("zone-{number}")));
     expect_after(RECOVERY, "the zones", &expected, || {
         let rows = node.http().get("/api/cluster/nodes");
@@ -430,21 +454,21 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     let Some(previous_binary) = previous_binary() else {
         return;
     };
-    let mut cluster = Cluster::start(&previous_binary, &[]);
-    cluster.declare();
-    let addresses = ALL.map(|number| (number, cluster.node(number).process.address()));
-    let clients = Clients::start(&addresses, &cluster.history);
-    cluster.check("no node is upgraded", &ALL);
-    cluster.upgrade(3);
-    cluster.enable_deduplication();
+    let mut upgrade = Upgrade::start(&previous_binary, &[]);
+    upgrade.declare();
+    let addresses = ALL.map(|number| (number, upgrade.node(number).process.address()));
+    let clients = Clients::start(&addresses, &upgrade.history);
+    upgrade.check("no node is upgraded", &ALL);
+    upgrade.upgrade(3);
+    upgrade.enable_deduplication();
     // The way back is open for as long as one node runs the previous release.
-    cluster.upgrade(2);
-    cluster.go_back(3, &previous_binary);
+    upgrade.upgrade(2);
+    upgrade.go_back(3, &previous_binary);
     for number in [1, 3] {
-        cluster.upgrade(number);
+        upgrade.upgrade(number);
     }
-    cluster.expect_deduplication();
-    cluster.expect_nothing_lost(clients);
+    upgrade.expect_deduplication();
+    upgrade.expect_nothing_lost(clients);
 }
 
 #[test]
@@ -453,21 +477,24 @@ fn the_previous_release_refuses_the_data_and_the_backup_of_an_upgraded_node() {
     let Some(previous_binary) = previous_binary() else {
         return;
     };
-    let mut node = Node::start(&previous_binary, &[]);
-    assert!(node.process.terminate().success());
-    assert!(!node.has_flag());
-    std::fs::remove_file(node.link()).expect("The link can be removed.");
-    node.process.restart();
-    expect_after(RECOVERY, FLAG, &true, || node.has_flag());
-    let archive = node.directory.path().join("backup.tar");
+    let link = ReleaseLink::to(&previous_binary);
+    let launcher = link.launcher();
+    let mut process =
+        BrokerProcess::start_with_launcher(&launcher.each_ref().map(String::as_str), &[], &[]);
+    assert!(process.terminate().success());
+    assert!(!link.node(&process).has_flag());
+    link.remove();
+    process.restart();
+    expect_after(RECOVERY, FLAG, &true, || link.node(&process).has_flag());
+    let archive = link.directory.path().join("backup.tar");
     let archive = archive.to_str().expect("UTF-8.");
-    node.sluicectl(&format!("backup {archive}"));
-    assert!(node.process.terminate().success());
+    link.node(&process).sluicectl(&format!("backup {archive}"));
+    assert!(process.terminate().success());
 
-    symlink(&previous_binary, node.link()).expect("A link can be made.");
-    node.process.expect_unready_start(None, &[], NEWER_FORMAT);
-    node.process.empty_disk();
-    let output = node.process.try_subcommand(&["restore", archive]);
+    link.create(&previous_binary);
+    process.expect_unready_start(None, &[], NEWER_FORMAT);
+    process.empty_disk();
+    let output = process.try_subcommand(&["restore", archive]);
     let refusal = format!("the backup was made by release {VERSION}; restore it with that release");
     assert!(!output.status.success(), "{output:?}");
     let printed = String::from_utf8_lossy(&output.stderr);

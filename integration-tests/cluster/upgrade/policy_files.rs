@@ -47,7 +47,7 @@ impl PolicyFiles {
     }
 
     /// Waits until the last revision is in effect, and no node takes its files for other ones.
-    pub(super) fn check(&self, node: &Node) {
+    pub(super) fn check(&self, node: Node<'_>) {
         let http = node.http();
         let expected = vec![json!([self.queue(), self.revision])];
         expect_after(RECOVERY, "the queues of the files", &expected, || {

@@ -3,14 +3,14 @@
 use integration_tests::{QueueSpec, expect_after};
 use serde_json::json;
 
-use super::{Cluster, RECOVERY, previous_binary, publish};
+use super::{RECOVERY, Upgrade, previous_binary, publish};
 use crate::local_cluster::{SMALL, name_of};
 
 const OLD: u64 = 1;
 const NEW: u64 = 3;
 
-fn lead(cluster: &Cluster, node: u64) {
-    let (http, name) = (cluster.node(node).http(), name_of(node));
+fn lead(upgrade: &Upgrade, node: u64) {
+    let (http, name) = (upgrade.node(node).http(), name_of(node));
     expect_after(RECOVERY, "the new leader", &true, || {
         http.send(
             "POST",
@@ -27,19 +27,19 @@ fn each_release_catches_up_from_a_snapshot_of_the_other() {
     let Some(previous_binary) = previous_binary() else {
         return;
     };
-    let mut cluster = Cluster::start(
+    let mut upgrade = Upgrade::start(
         &previous_binary,
         &[SMALL[0], SMALL[1], "quorum.groups=1", "log.level=info"],
     );
-    let publisher = cluster.node(2).channel();
+    let publisher = upgrade.node(2).channel();
     publisher.declare(&QueueSpec::quorum("q"));
-    std::fs::remove_file(cluster.node(NEW).link()).expect("The link can be removed.");
+    upgrade.link(NEW).remove();
     let mut texts = Vec::new();
     for (sender, receiver, loses_segment) in
         [(OLD, NEW, false), (NEW, OLD, false), (OLD, NEW, true)]
     {
-        lead(&cluster, sender);
-        let process = &mut cluster.nodes[receiver as usize - 1].process;
+        lead(&upgrade, sender);
+        let process = upgrade.cluster.node_mut(receiver);
         assert!(process.terminate().success());
         for _ in 0..80 {
             let text = format!("{:>10}", texts.len()).repeat(10_000);
@@ -63,7 +63,7 @@ fn each_release_catches_up_from_a_snapshot_of_the_other() {
                     && line.contains(&format!("from={sender}"))
             })
         });
-        lead(&cluster, receiver);
+        lead(&upgrade, receiver);
         assert_eq!(publisher.ready("q"), texts.len() as u64);
     }
     assert!(publisher.take_all("q") == texts);

@@ -81,7 +81,7 @@ pub(super) fn check(channel: Channel, text: &str, earlier: &[String]) {
 }
 
 /// Checks that the queues still have every message that they withheld.
-pub(super) fn expect_all_kept(node: &Node, texts: &[String]) {
+pub(super) fn expect_all_kept(node: Node<'_>, texts: &[String]) {
     for (queue, figure, count) in [
         ("times", "messages_delayed", texts.len()),
         ("timestamps", "messages_delayed", texts.len()),
