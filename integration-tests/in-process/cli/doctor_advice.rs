@@ -68,7 +68,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 26] = [
+const OTHERS: [(&str, &str, i32); 25] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
@@ -80,8 +80,7 @@ const OTHERS: [(&str, &str, i32); 26] = [
         "--arg x-max-length=1 orders",
         0,
     ),
-    ("sluicectl queue disk", "orders", 0),
-    ("sluicectl queue settings", "orders", 0),
+    ("sluicectl disk", "orders", 0),
     ("sluicectl revive", "", 0),
     ("sluicectl scrub status", "", 0),
     ("sluicectl shovel status", "--vhost /", 0),

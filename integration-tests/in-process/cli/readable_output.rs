@@ -1,5 +1,7 @@
 //! Output for people has units and names, and no internal numbers.
 
+use serde_json::Value;
+
 use crate::support::TestServer;
 
 /// Returns the words of the line that starts with `key`, joined by single spaces.
@@ -27,6 +29,29 @@ fn policy_why_has_units_and_leaves_out_what_is_unset() {
         assert_eq!(row(&why, key), Some(format!("{key} {rest}")), "{why}");
     }
     assert_eq!(row(&why, "max-length"), None, "{why}");
+}
+
+#[test]
+fn a_second_name_prints_the_same_and_is_not_in_the_help() {
+    let server = TestServer::start();
+    server.run("declare queue q").ok();
+    for (name, second) in [("policy why", "queue settings"), ("disk", "queue disk")] {
+        let expected = server.run(&format!("{name} q")).ok();
+        assert_eq!(server.run(&format!("{second} q")).ok(), expected);
+        for command in [name, second] {
+            let error = server.run(&format!("{command} typo")).fails_with(65);
+            assert!(error.contains("queue 'typo'"), "{error}");
+        }
+    }
+    let json = |line| -> Value { serde_json::from_str(&server.run(line).ok()).expect("JSON") };
+    assert_eq!(
+        json("queue settings q -o json"),
+        json("policy why q -o json")["settings"]
+    );
+    assert_eq!(json("queue disk q -o json")["live_bytes"], 0);
+    let help = server.run("queue --help").ok();
+    assert!(row(&help, "why").is_some(), "{help}");
+    assert_eq!((row(&help, "settings"), row(&help, "disk")), (None, None));
 }
 
 #[test]

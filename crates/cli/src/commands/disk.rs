@@ -11,7 +11,11 @@ use crate::output::{Format, Table, bytes, count_of, duration_ms};
 use crate::terminal::print;
 use crate::untyped::elements;
 
+use super::queue::fetch;
 use super::watch::WatchOption;
+
+/// How many segments are listed without `--count`.
+const SEGMENTS_DEFAULT: usize = 10;
 
 /// Show disk usage and the messages that prevent space from being reclaimed.
 #[derive(Args, Debug)]
@@ -19,23 +23,31 @@ pub(crate) struct Disk {
     /// Show only this queue.
     queue: Option<String>,
     /// Number of segments to list, those with the most dead bytes first.
-    #[arg(short = 'n', long, default_value_t = 10)]
+    #[arg(short = 'n', long, default_value_t = SEGMENTS_DEFAULT)]
     count: usize,
     #[command(flatten)]
     watch: WatchOption,
 }
 
 impl Disk {
+    /// Returns the command `disk QUEUE`, without options.
+    pub(super) fn of_queue(name: &str) -> Self {
+        Self {
+            queue: Some(name.to_owned()),
+            count: SEGMENTS_DEFAULT,
+            watch: WatchOption::default(),
+        }
+    }
+
     pub(crate) fn run(&self, context: &CommandContext) -> Result<()> {
         self.watch.run(|| self.show(context))
     }
 
     fn show(&self, context: &CommandContext) -> Result<()> {
-        let client = context.client()?;
         let Some(queue) = &self.queue else {
             return self.show_nodes(context);
         };
-        let disk = client.get(&api_path(["queues", context.vhost(), queue, "disk"]))?;
+        let disk = fetch(context, queue, "disk")?;
         context.print_response(&disk, |disk| self.format_queues(std::slice::from_ref(disk)))
     }
 

@@ -156,7 +156,7 @@ fn link_errors(kind: LinkFile, link: &DeclaredLink) -> Vec<ParameterError> {
     parameter
         .check()
         .err()
-        .map_or_else(Vec::new, |own| own.errors)
+        .map_or_else(Vec::new, |invalid| invalid.errors)
 }
 
 fn check(context: &CommandContext, file: &Path, fails_on_warning: bool) -> Result<()> {
@@ -261,7 +261,7 @@ fn export(context: &CommandContext, from: Option<&str>, adopts: bool) -> Result<
     Ok(())
 }
 
-fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
+pub(super) fn why(context: &CommandContext, queue: &QueueArgument) -> Result<()> {
     let settings = queue.fetch(context, "settings")?;
     context.print_response(&settings, |settings: &QueueSettings| {
         let name = |policy: &Option<String>| escape::line(policy.as_deref().unwrap_or("none"));

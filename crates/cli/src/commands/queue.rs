@@ -1,6 +1,5 @@
-//! `sluicectl queue`: shows what limits a queue, its settings and their sources, and its disk
-//! usage. Also pauses and resumes it, retries its waiting messages, and lists and deletes a stream's
-//! named offsets.
+//! `sluicectl queue`: shows what limits a queue. Also pauses and resumes it, retries its waiting
+//! messages, and lists and deletes a stream's named offsets.
 
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
@@ -9,12 +8,12 @@ use clap::{Args, Subcommand};
 use management_api::{ConsumerLoad, QueueWhy, RetryResult, api_path};
 use serde_json::{Value, json};
 
-use super::queue_changes;
+use super::{disk, policy, queue_changes};
 use crate::arguments::ObjectName;
 use crate::command_context::CommandContext;
 use crate::escape;
 use crate::failure::{Failure, Result};
-use crate::output::{Table, cell, count_of, duration_ms};
+use crate::output::{Format, Table, cell, count_of, duration_ms};
 use crate::untyped::{elements, items};
 
 /// Diagnose, change, pause, resume or retry a queue, or manage a stream's named offsets.
@@ -22,9 +21,11 @@ use crate::untyped::{elements, items};
 pub(crate) enum Queue {
     /// Explain what is limiting a queue, with the supporting statistics.
     Why(QueueArgument),
-    /// Show a queue's effective settings and the source of each.
+    /// Another name of `policy why`.
+    #[command(hide = true)]
     Settings(QueueArgument),
-    /// Show a queue's disk usage and the messages that prevent space from being reclaimed.
+    /// Another name of `disk QUEUE`.
+    #[command(hide = true)]
     Disk(QueueArgument),
     /// List a queue's largest groups.
     Groups(QueueArgument),
@@ -73,16 +74,19 @@ impl Queue {
                 let why = queue.fetch(context, "why")?;
                 context.print_response(&why, |why| why_text(queue.named.get(), why))
             }
+            Self::Settings(queue)
+                if context.format() == Format::Table && !context.has_columns() =>
+            {
+                policy::why(context, queue)
+            }
+            // Under this name, scripts get the settings as a list.
             Self::Settings(queue) => {
                 let settings = queue.fetch(context, "settings")?;
                 let rows = items(&settings, "settings");
                 let defaults = [("SETTING", "key"), ("VALUE", "value"), ("FROM", "origin")];
                 context.print_rows(rows, &defaults, "key")
             }
-            Self::Disk(queue) => {
-                let disk = queue.fetch(context, "disk")?;
-                context.print_object(&disk)
-            }
+            Self::Disk(queue) => disk::Disk::of_queue(queue.named.get()).run(context),
             Self::Groups(queue) => {
                 let groups = queue.fetch(context, "groups")?;
                 let defaults = [
@@ -165,17 +169,21 @@ impl QueueArgument {
     }
 
     pub(super) fn fetch(&self, context: &CommandContext, route: &str) -> Result<Value> {
-        let name = self.named.get();
-        let path = api_path(["queues", context.vhost(), name, route]);
-        context.client()?.get(&path).map_err(|error| {
-            Failure::from(error)
-                .while_doing(&format!(
-                    "inspect queue '{name}' in vhost '{}'",
-                    context.vhost()
-                ))
-                .next_step("sluicectl list queues --vhost VHOST")
-        })
+        fetch(context, self.named.get(), route)
     }
+}
+
+/// Reads a route below a queue.
+pub(super) fn fetch(context: &CommandContext, name: &str, route: &str) -> Result<Value> {
+    let path = api_path(["queues", context.vhost(), name, route]);
+    context.client()?.get(&path).map_err(|error| {
+        Failure::from(error)
+            .while_doing(&format!(
+                "inspect queue '{name}' in vhost '{}'",
+                context.vhost()
+            ))
+            .next_step("sluicectl list queues --vhost VHOST")
+    })
 }
 
 fn why_text(name: &str, why: &QueueWhy) -> String {
@@ -242,12 +250,12 @@ fn activity_text(diagnosis: &QueueWhy, now_ms: u64) -> String {
         && !diagnosis.publishers.is_empty()
     {
         let mut table = Table::new(["USER", "CONNECTION", "MESSAGES", "LAST PUBLISH"]);
-        for own in &diagnosis.publishers {
-            let last = format!("{} ago", age(own.last_at_ms));
+        for client in &diagnosis.publishers {
+            let last = format!("{} ago", age(client.last_at_ms));
             table.push([
-                own.user.clone(),
-                own.client.clone(),
-                own.messages.to_string(),
+                client.user.clone(),
+                client.client.clone(),
+                client.messages.to_string(),
                 last,
             ]);
         }
@@ -261,9 +269,9 @@ fn activity_text(diagnosis: &QueueWhy, now_ms: u64) -> String {
         Some([]) => text.push_str("it accepts its earlier arguments, which no client has declared since its node started\n"),
         Some(clients) => {
             let mut table = Table::new(["USER", "CONNECTION", "DECLARATIONS", "LAST DECLARATION"]);
-            for own in clients {
-                let last = format!("{} ago", age(own.last_at_ms));
-                table.push([own.user.clone(), own.client.clone(), own.declarations.to_string(), last]);
+            for client in clients {
+                let last = format!("{} ago", age(client.last_at_ms));
+                table.push([client.user.clone(), client.client.clone(), client.declarations.to_string(), last]);
             }
             text.push_str(&format!("clients that have declared its earlier arguments:\n{table}"));
         }

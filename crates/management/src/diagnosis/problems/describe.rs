@@ -458,7 +458,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition, is_monitor: b
             ),
             why.to_string(),
             dead_letter_step(record, *why),
-            "sluicectl queue settings",
+            "sluicectl policy why",
         ),
         QueueCondition::DeliveriesFailing { report, now_ms } => (
             format!("{subject} has deliveries that keep failing"),
@@ -542,7 +542,7 @@ QueueCondition::Growing { ready, added } => (
             "nothing if it is a delayed job, because the space is freed when it leaves; otherwise have \
              it acknowledged or rejected"
                 .to_owned(),
-            "sluicectl queue disk",
+            "sluicectl disk",
         ),
     };
     Problem {
