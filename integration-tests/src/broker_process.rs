@@ -1,6 +1,8 @@
 //! Runs this workspace's broker as a child process, with free ports and a temporary data directory.
 //! Only processes that were started here are signalled.
 
+mod given_command;
+
 use std::env;
 use std::fs;
 use std::net::SocketAddr;
@@ -49,6 +51,10 @@ pub struct BrokerProcess {
     data_dir: TempDir,
     running: Option<Running>,
     stderr: BrokerLog,
+    /// The lines of the log that `line_with` has searched.
+    lines_read: usize,
+    /// Whether the test has supplied the command, and so knows the settings and the data directory.
+    has_given_command: bool,
 }
 
 #[derive(Debug)]
@@ -56,7 +62,8 @@ struct Running {
     child: Child,
     /// Kills the broker if the test process exits without dropping it, as happens with statics.
     watchdog: Child,
-    ready: ReadyLine,
+    /// Not set by `spawn`, which does not wait for it.
+    ready: Option<ReadyLine>,
 }
 
 /// The listener addresses that the broker prints when it is ready.
@@ -146,21 +153,32 @@ impl BrokerProcess {
         environment: &[(&str, &str)],
         config: Option<PathBuf>,
     ) -> BrokerProcess {
-        let data_dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let mut broker = BrokerProcess {
-            launcher: texts(launcher),
-            settings: texts(settings),
-            environment: environment.iter().map(owned).collect(),
-            config,
+        let mut broker = BrokerProcess::stopped();
+        broker.launcher = texts(launcher);
+        broker.settings = texts(settings);
+        broker.environment = environment.iter().map(owned).collect();
+        broker.config = config;
+        broker.restart();
+        broker
+    }
+
+    #[track_caller]
+    fn stopped() -> BrokerProcess {
+        let data_dir = tempfile::Builder::new().prefix("sluicemq-test-").tempdir();
+        BrokerProcess {
+            launcher: Vec::new(),
+            settings: Vec::new(),
+            environment: Vec::new(),
+            config: None,
             next_start_options: Vec::new(),
             data_dir: data_dir.expect("A temporary directory can be created."),
             running: None,
             stderr: BrokerLog::new(),
-        };
-        broker.restart();
-        broker
+            lines_read: 0,
+            has_given_command: false,
+        }
     }
 
     /// Removes the test's environment variables from later starts.
@@ -202,7 +220,7 @@ impl BrokerProcess {
                 self.running = Some(Running {
                     child,
                     watchdog,
-                    ready,
+                    ready: Some(ready),
                 })
             }
             None => {
@@ -231,6 +249,7 @@ impl BrokerProcess {
     }
 
     fn command_in(&self, data_dir: &Path) -> Command {
+        assert!(!self.has_given_command, "spawn the command again instead");
         let mut command = match self.launcher.split_first() {
             None => Command::new(binary()),
             Some((program, arguments)) => {
@@ -282,17 +301,17 @@ impl BrokerProcess {
 
     /// Where AMQP is served.
     pub fn address(&self) -> SocketAddr {
-        self.running().ready.amqp
+        self.ready_line().amqp
     }
 
     /// Where the HTTP API is served.
     pub fn management(&self) -> Option<SocketAddr> {
-        self.running().ready.management
+        self.ready_line().management
     }
 
     /// Where the metrics are served.
     pub fn metrics(&self) -> Option<SocketAddr> {
-        self.running().ready.metrics
+        self.ready_line().metrics
     }
 
     /// Returns its AMQP URI, without credentials.
@@ -370,7 +389,7 @@ impl BrokerProcess {
     /// Sends SIGTERM without waiting for the exit.
     #[track_caller]
     pub fn send_term(&self) {
-        self.send(Signal::TERM);
+        self.signal(Signal::TERM);
     }
 
     /// Returns the process id.
@@ -381,7 +400,7 @@ impl BrokerProcess {
     /// Suspends the process with SIGSTOP, as if its machine had frozen.
     #[track_caller]
     pub fn pause(&self) {
-        self.send(Signal::STOP);
+        self.signal(Signal::STOP);
         // The signal is asynchronous, so wait until the threads have stopped.
         let child = WaitId::Pid(Pid::from_child(&self.running().child));
         let halt = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -391,11 +410,12 @@ impl BrokerProcess {
     /// Resumes a paused process.
     #[track_caller]
     pub fn resume(&self) {
-        self.send(Signal::CONT);
+        self.signal(Signal::CONT);
     }
 
+    /// Sends a signal without waiting for its effect.
     #[track_caller]
-    fn send(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.running().child.id()).expect("A process id fits.");
         let id = Pid::from_raw(id).expect("A process id is not zero.");
         rustix::process::kill_process(id, signal).expect("The child can be signalled.");
@@ -539,12 +559,13 @@ impl BrokerProcess {
 
     /// Its data directory.
     pub fn data_dir(&self) -> &Path {
+        assert!(!self.has_given_command, "its command has the directory");
         self.data_dir.path()
     }
 
     /// Bytes that the data directory takes on disk.
     pub fn disk_bytes(&self) -> u64 {
-        disk_bytes(self.data_dir.path())
+        disk_bytes(self.data_dir())
     }
 
     /// The last lines of standard error, up to all that the broker has written by now.
@@ -556,6 +577,12 @@ impl BrokerProcess {
     pub fn watch_log(&self, text: &'static str) -> impl Fn() -> bool + Send + use<> {
         let (log, from) = (self.stderr.reader(), self.stderr.end());
         move || log.since(from).contains(text)
+    }
+
+    #[track_caller]
+    fn ready_line(&self) -> ReadyLine {
+        let ready = self.running().ready;
+        ready.expect("After `spawn`, the addresses come from `listens`.")
     }
 
     #[track_caller]
@@ -582,24 +609,20 @@ impl Drop for BrokerProcess {
 impl ReadyLine {
     /// Reads `ready amqp=ADDR management=ADDR metrics=ADDR`; `off` is a listener that is not there.
     fn parse(line: &str) -> Option<ReadyLine> {
-        let words = line.strip_prefix("ready ")?.split_whitespace();
-        let mut amqp = None;
-        let (mut management, mut metrics) = (None, None);
-        for (name, address) in words.filter_map(|word| word.split_once('=')) {
-            let address = address.parse().ok();
-            match name {
-                "amqp" => amqp = address,
-                "management" => management = address,
-                "metrics" => metrics = address,
-                _ => {}
-            }
-        }
+        let words = line.strip_prefix("ready ")?;
         Some(ReadyLine {
-            amqp: amqp?,
-            management,
-            metrics,
+            amqp: address_in(words, "amqp")?,
+            management: address_in(words, "management"),
+            metrics: address_in(words, "metrics"),
         })
     }
+}
+
+/// The address of a listener in a ready line.
+pub fn address_in(line: &str, listener: &str) -> Option<SocketAddr> {
+    let mut words = line.split_whitespace();
+    let word = words.find_map(|word| word.strip_prefix(listener)?.strip_prefix('='))?;
+    word.parse().ok()
 }
 
 /// Whether the process exited with code 0.

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Program, command, http, temp_dir, until};
+use crate::support::{BrokerProcess, command, http, temp_dir, until};
 
 /// Returns the program with its HTTP API, and with `text` in the file that `option` names.
 fn with_file(directory: &Path, option: &str, name: &str, text: &str) -> Command {
@@ -50,7 +50,7 @@ fn setting_of(api: SocketAddr, queue: &str, key: &str) -> Value {
 fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
     let dir = temp_dir();
     let off = "compatibility: {rabbitmq: false}";
-    let mut program = Program::start(with_file(dir.path(), "--config", "broker.yaml", off));
+    let mut program = BrokerProcess::spawn(with_file(dir.path(), "--config", "broker.yaml", off));
     let api = program.listens("management");
     let definition =
         json!({"consumer-timeout": 3000, "delayed-retry-type": "all", "delayed-retry-min": 5});
@@ -78,7 +78,7 @@ fn the_switch_removes_the_timeout_of_classic_queues_without_a_restart() {
 #[test]
 fn a_rabbitmq_conf_without_the_compatibility_switch_reports_the_differences() {
     let dir = temp_dir();
-    let mut program = Program::start(with_conf(dir.path(), "heartbeat = 30"));
+    let mut program = BrokerProcess::spawn(with_conf(dir.path(), "heartbeat = 30"));
     let line = program.line_with("quorum.delivery_limit_counts");
     assert!(line.contains("WARN"), "{line}");
     assert!(line.contains("set compatibility.rabbitmq"), "{line}");
@@ -98,7 +98,7 @@ fn a_node_that_is_alone_does_not_reach_a_target_size_of_three() {
     for (size, expected) in [(1, 200), (3, 503)] {
         let dir = temp_dir();
         let hint = format!("cluster_formation.target_cluster_size_hint = {size}");
-        let mut program = Program::start(with_conf(dir.path(), &hint));
+        let mut program = BrokerProcess::spawn(with_conf(dir.path(), &hint));
         let api = program.listens("management");
         let check = "/api/health/checks/reached-target-cluster-size";
         let (status, body) = http(api, "GET", check, "");

@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use support::{Program, TIMEOUT, command, refused, temp_dir};
+use support::{BrokerProcess, TIMEOUT, command, refused, temp_dir};
 
 #[test]
 fn the_broker_starts_with_nothing_but_a_directory_and_stops_with_zero_on_term() {
     let dir = temp_dir();
-    let mut program = Program::start(command(&dir.path().join("new/data"), &[]));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("new/data"), &[]));
     let address = program.ready();
     TcpStream::connect(address).expect("it listens");
     program.signal(Signal::TERM);
@@ -37,7 +37,7 @@ fn the_broker_starts_with_nothing_but_a_directory_and_stops_with_zero_on_term() 
 #[test]
 fn a_connection_is_logged_only_if_it_sends_data() {
     let dir = temp_dir();
-    let mut program = Program::start(command(dir.path(), &[]));
+    let mut program = BrokerProcess::spawn(command(dir.path(), &[]));
     let address = program.ready();
     for sent in ["", "AM"] {
         let mut stream = TcpStream::connect(address).expect("it listens");
@@ -59,20 +59,20 @@ fn the_first_start_creates_a_user_and_the_second_does_not() {
     named
         .env("RABBITMQ_DEFAULT_USER", "admin")
         .env("RABBITMQ_DEFAULT_PASS", "x");
-    let mut first = Program::start(named);
+    let mut first = BrokerProcess::spawn(named);
     let line = first.line_with("created the first user and vhost");
     assert!(line.contains("user=\"admin\" vhost=\"/\""), "{line}");
     first.ready();
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
 
-    let mut second = Program::start(command(dir.path(), &[]));
+    let mut second = BrokerProcess::spawn(command(dir.path(), &[]));
     second.ready();
     let created = second
-        .log
+        .earlier_lines()
         .iter()
         .any(|line| line.contains("created the first user"));
-    assert!(!created, "{}", second.log.join("\n"));
+    assert!(!created, "{}", second.earlier_lines().join("\n"));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_first_user_from_a_missing_file_ends_the_start() {
 fn int_stops_like_term_and_the_directory_can_be_used_again() {
     let dir = temp_dir();
     for _ in 0..2 {
-        let mut program = Program::start(command(dir.path(), &[]));
+        let mut program = BrokerProcess::spawn(command(dir.path(), &[]));
         program.ready();
         program.signal(Signal::INT);
         let (status, log) = program.end();
@@ -104,7 +104,7 @@ fn int_stops_like_term_and_the_directory_can_be_used_again() {
 #[test]
 fn the_ready_line_says_off_for_listeners_that_are_off() {
     let dir = temp_dir();
-    let mut program = Program::start(command(dir.path(), &["--set", "listeners.amqp=off"]));
+    let mut program = BrokerProcess::spawn(command(dir.path(), &["--set", "listeners.amqp=off"]));
     assert_eq!(
         program.line_with("ready"),
         "ready amqp=off management=off metrics=off"
@@ -119,9 +119,14 @@ fn rabbitmqs_startup_line_is_the_only_one_on_standard_output() {
         ("log.level=warn", 0),
     ] {
         let dir = temp_dir();
-        let mut program = Program::start(command(dir.path(), &["--set", setting]));
+        let mut program = BrokerProcess::spawn(command(dir.path(), &["--set", setting]));
         program.ready();
-        assert!(!program.log.join("\n").contains("startup complete"));
+        assert!(
+            !program
+                .earlier_lines()
+                .join("\n")
+                .contains("startup complete")
+        );
         let output = program.standard_output();
         assert_eq!(output.lines().count(), lines, "{output}");
         let found = output.matches("Server startup complete; 3 plugins started.");
@@ -144,7 +149,7 @@ fn a_taken_port_ends_the_start_and_leaves_the_directory_usable() {
          a free port)"
     );
     assert_eq!(log.lines().last(), Some(words.as_str()), "{log}");
-    Program::start(command(dir.path(), &[])).ready();
+    BrokerProcess::spawn(command(dir.path(), &[])).ready();
 }
 
 /// A probe that found nobody would have the node ended before the others are there.
@@ -168,7 +173,7 @@ fn a_node_that_waits_for_its_cluster_is_live_but_not_ready() {
         .iter()
         .flat_map(|setting| ["--set", setting])
         .collect();
-    let _program = Program::start(command(dir.path(), &options));
+    let _program = BrokerProcess::spawn(command(dir.path(), &options));
     let end = Instant::now() + TIMEOUT;
     while TcpStream::connect(metrics).is_err() || TcpStream::connect(api).is_err() {
         assert!(Instant::now() < end, "nobody answers probes");
@@ -190,7 +195,7 @@ fn a_node_that_waits_for_its_cluster_is_live_but_not_ready() {
 #[test]
 fn a_directory_in_use_is_reported_with_what_to_do() {
     let dir = temp_dir();
-    let mut first = Program::start(command(dir.path(), &[]));
+    let mut first = BrokerProcess::spawn(command(dir.path(), &[]));
     first.ready();
     let (code, log) = refused(command(dir.path(), &[]));
     assert_eq!(code, Some(69), "{log}");
@@ -251,7 +256,7 @@ fn hup_reloads_the_log_level_and_survives_an_invalid_file() {
     let config = dir.path().join("broker.yaml");
     std::fs::write(&config, "log: {level: info}").expect("written");
     let options = ["--config", config.to_str().expect("a text")];
-    let mut program = Program::start(command(&dir.path().join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &options));
     program.ready();
 
     std::fs::write(&config, "log: {levle: info}").expect("written");
@@ -271,13 +276,13 @@ fn hup_reloads_the_log_level_and_survives_an_invalid_file() {
 #[test]
 fn every_log_line_is_an_object_when_json_is_asked_for() {
     let dir = temp_dir();
-    let mut program = Program::start(command(dir.path(), &["--set", "log.format=json"]));
+    let mut program = BrokerProcess::spawn(command(dir.path(), &["--set", "log.format=json"]));
     program.ready();
     assert!(
-        !program.log.is_empty(),
+        !program.earlier_lines().is_empty(),
         "something is logged before the broker is ready"
     );
-    for line in &program.log {
+    for line in program.earlier_lines() {
         assert!(line.starts_with('{') && line.ends_with('}'), "{line}");
         assert!(line.contains("\"level\":\""), "{line}");
     }
@@ -292,10 +297,10 @@ fn secrets_do_not_reach_the_log() {
         "--set",
         "log.level=trace",
     ];
-    let mut program = Program::start(command(dir.path(), &options));
+    let mut program = BrokerProcess::spawn(command(dir.path(), &options));
     program.ready();
     program.signal(Signal::TERM);
-    let log = program.log.join("\n");
+    let log = program.earlier_lines().join("\n");
     assert!(log.contains("auth.default_password"), "{log}");
     let (_, rest) = program.end();
     assert!(

@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::{Program, command, http, temp_dir, until};
+use crate::support::{BrokerProcess, command, http, temp_dir, until};
 
 const LIMIT: usize = 100;
 const NAMES_THE_LIMIT: &str = "nested deeper than the limit of 100 levels";
@@ -25,14 +25,14 @@ fn nested(levels: usize) -> String {
     format!("{}1{}", r#"{"a":"#.repeat(levels), "}".repeat(levels))
 }
 
-fn start(data: &Path) -> (Program, SocketAddr) {
-    let mut program = Program::start(command(data, &OPTIONS));
+fn start(data: &Path) -> (BrokerProcess, SocketAddr) {
+    let mut program = BrokerProcess::spawn(command(data, &OPTIONS));
     let api = program.listens("management");
     (program, api)
 }
 
 /// Writes more than the journal holds, which forces a checkpoint, and then stops the broker.
-fn checkpoint_and_stop(program: Program, api: SocketAddr) {
+fn checkpoint_and_stop(program: BrokerProcess, api: SocketAddr) {
     let filler = json!({"value": "x".repeat(256 << 10)}).to_string();
     for _ in 0..16 {
         ok(api, "PUT", "/api/global-parameters/filler", &filler);
@@ -180,7 +180,7 @@ fn a_definitions_file_with_a_value_that_cannot_be_stored_stops_the_start() {
         let text = format!("global_parameters:\n  - name: g\n    value: {value}\n");
         fs::write(&file, text).expect("written");
         let set = format!("definitions.path={}", file.display());
-        let mut program = Program::start(command(&dir.path().join("data"), &["--set", &set]));
+        let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &["--set", &set]));
         program.line_with(reason);
         assert!(!program.end().0.success());
     }

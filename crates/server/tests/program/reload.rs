@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{Program, TIMEOUT, command, http, http_as, refused, temp_dir, until};
+use crate::support::{BrokerProcess, TIMEOUT, command, http, http_as, refused, temp_dir, until};
 
 const MANAGEMENT: [&str; 2] = ["--set", "listeners.management=127.0.0.1:0"];
 
@@ -20,10 +20,10 @@ fn policies(name: &str, max_length: u32) -> String {
 }
 
 /// A broker with this policy path.
-fn start(data: &Path, policies: &Path) -> (Program, SocketAddr) {
+fn start(data: &Path, policies: &Path) -> (BrokerProcess, SocketAddr) {
     let set = format!("policies.path={}", policies.display());
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set];
-    let mut program = Program::start(command(data, &options));
+    let mut program = BrokerProcess::spawn(command(data, &options));
     let management = program.listens("management");
     (program, management)
 }
@@ -132,7 +132,7 @@ fn a_broken_policy_file_leaves_the_old_state_and_is_reported_in_log_metrics_and_
         "--set",
         "listeners.metrics=127.0.0.1:0",
     ];
-    let mut program = Program::start(command(&dir.path().join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &options));
     let line = program.line_with("ready amqp=");
     let [management, metrics] = ["management", "metrics"]
         .map(|name| crate::support::address_in(&line, name).expect("an address"));
@@ -276,7 +276,7 @@ fn definitions_are_imported_once_for_each_content() {
     let set = format!("definitions.path={}", file.display());
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set];
     let data = dir.path().join("data");
-    let mut first = Program::start(command(&data, &options));
+    let mut first = BrokerProcess::spawn(command(&data, &options));
     let management = first.listens("management");
     let status = |address, queue: &str| {
         let path = format!("/api/queues/shop/{queue}");
@@ -296,14 +296,14 @@ fn definitions_are_imported_once_for_each_content() {
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
 
-    let mut second = Program::start(command(&data, &options));
+    let mut second = BrokerProcess::spawn(command(&data, &options));
     let management = second.listens("management");
     assert_eq!(status(management, "one"), 404, "the file is unchanged");
     second.signal(Signal::TERM);
     assert_eq!(second.end().0.code(), Some(0));
 
     fs::write(&file, topology("two")).expect("written");
-    let mut third = Program::start(command(&data, &options));
+    let mut third = BrokerProcess::spawn(command(&data, &options));
     let management = third.listens("management");
     assert_eq!(status(management, "two"), 200);
 }
@@ -317,13 +317,13 @@ fn users_of_a_file_of_definitions_may_have_a_password_in_the_clear() {
     fs::write(&file, definitions).expect("written");
     let set = format!("definitions.path={}", file.display());
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set];
-    let mut program = Program::start(command(&dir.path().join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &options));
     let management = program.listens("management");
     let whoami = |credentials: &str| http_as(credentials, management, "GET", "/api/whoami", "").0;
     // `by hand:in the clear`, and the same user with another password.
     assert_eq!(whoami("YnkgaGFuZDppbiB0aGUgY2xlYXI="), 200);
     assert_eq!(whoami("YnkgaGFuZDpzb21ldGhpbmcgZWxzZQ=="), 401);
-    assert!(!program.log.join("\n").contains("in the clear"));
+    assert!(!program.earlier_lines().join("\n").contains("in the clear"));
 }
 
 #[test]
@@ -337,7 +337,7 @@ fn a_file_of_definitions_is_imported_again_when_that_is_asked_for() {
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--set", &set, "--set", again];
     let data = dir.path().join("data");
     for _ in 0..2 {
-        let mut program = Program::start(command(&data, &options));
+        let mut program = BrokerProcess::spawn(command(&data, &options));
         let management = program.listens("management");
         assert_eq!(http(management, "DELETE", "/api/queues/%2F/q", "").0, 204);
         program.signal(Signal::TERM);
@@ -362,7 +362,7 @@ fn settings_change_for_clients_that_come_later_and_open_connections_stay() {
     let config = dir.path().join("broker.yaml");
     fs::write(&config, "limits: {heartbeat: 60s}\n").expect("written");
     let options = ["--config", config.to_str().expect("a text")];
-    let mut program = Program::start(command(&dir.path().join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &options));
     let amqp = program.ready();
     let mut open = crate::tls::Amqp::plain(amqp);
     assert_eq!(open.log_in_plain().heartbeat, 60);
@@ -388,17 +388,17 @@ fn a_start_imports_no_file_of_a_directory_if_one_would_be_refused() {
     assert_eq!(code, Some(78), "{log}");
     assert!(log.contains("2.yaml: queue \"q\""), "{log}");
 
-    let mut program = Program::start(command(&data, &MANAGEMENT));
+    let mut program = BrokerProcess::spawn(command(&data, &MANAGEMENT));
     let management = program.listens("management");
     assert_eq!(http(management, "GET", "/api/vhosts/shop", "").0, 404);
 }
 
 /// Starts a broker with the `broker.yaml` of a directory.
-fn start_in(directory: &Path) -> (Program, SocketAddr) {
+fn start_in(directory: &Path) -> (BrokerProcess, SocketAddr) {
     let config = directory.join("broker.yaml");
     let config = config.to_str().expect("a text");
     let options = [MANAGEMENT[0], MANAGEMENT[1], "--config", config];
-    let mut program = Program::start(command(&directory.join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&directory.join("data"), &options));
     let management = program.listens("management");
     (program, management)
 }

@@ -22,7 +22,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Program, command, http, http_as, refused, temp_dir, until};
+use crate::support::{BrokerProcess, command, http, http_as, refused, temp_dir, until};
 
 /// `alice:wonderland`, in base64.
 const ALICE: &str = "YWxpY2U6d29uZGVybGFuZA==";
@@ -78,7 +78,7 @@ fn assert_whole(address: SocketAddr) {
     assert_messages(address, "classic", 5..70);
 }
 
-fn stop(programs: Vec<Program>) {
+fn stop(programs: Vec<BrokerProcess>) {
     for program in &programs {
         program.signal(Signal::TERM);
     }
@@ -105,7 +105,7 @@ fn a_lone_node_opens_whole_and_then_refuses_to_start_without_a_segment() {
     let node = || command(&dir, &["--set", MANAGEMENT]);
     let (code, report) = run_task("check-data", &dir);
     assert_eq!(code, Some(0), "{report}");
-    let mut program = Program::start(node());
+    let mut program = BrokerProcess::spawn(node());
     assert_whole(program.listens("management"));
     stop(vec![program]);
 
@@ -126,7 +126,7 @@ fn a_lone_node_opens_whole_and_then_refuses_to_start_without_a_segment() {
         assert!(output.contains(&loss), "{output}");
     }
 
-    let mut program = Program::start(node());
+    let mut program = BrokerProcess::spawn(node());
     let address = program.listens("management");
     assert_messages(address, "quorum", 5..100);
     assert_messages(address, "classic", 13..70);
@@ -148,10 +148,10 @@ fn a_policy_file_that_only_the_upgrade_reads_needs_consent_for_its_losses() {
             &root.path().join("lone"),
             &["--set", MANAGEMENT, "--set", &path],
         );
-        let mut program = Program::start(node);
+        let mut program = BrokerProcess::spawn(node);
         let address = program.listens("management");
         let problems = || request(address, "GET", "/api/problems", "").to_string();
-        until(problems, |own| own.contains("files-await-consent"));
+        until(problems, |text| text.contains("files-await-consent"));
         assert_eq!(
             http_as(ALICE, address, "GET", "/api/policies/shop/old", "").0,
             404
@@ -163,7 +163,8 @@ fn a_policy_file_that_only_the_upgrade_reads_needs_consent_for_its_losses() {
 #[test]
 fn escaped_keys_are_read_and_a_refused_declaration_stays_refused() {
     let root = unpack("0.1.0/routing-keys.tar.gz");
-    let mut program = Program::start(command(&root.path().join("keys"), &["--set", MANAGEMENT]));
+    let mut program =
+        BrokerProcess::spawn(command(&root.path().join("keys"), &["--set", MANAGEMENT]));
     let address = program.listens("management");
     let post = |path: &str, body: &str| -> Value {
         let (status, answer) = http(address, "POST", path, body);
@@ -193,7 +194,8 @@ fn escaped_keys_are_read_and_a_refused_declaration_stays_refused() {
 #[test]
 fn links_that_were_stored_unchecked_run_or_are_shown_as_failed() {
     let root = unpack("links-without-authors.tar.gz");
-    let mut program = Program::start(command(&root.path().join("links"), &["--set", MANAGEMENT]));
+    let mut program =
+        BrokerProcess::spawn(command(&root.path().join("links"), &["--set", MANAGEMENT]));
     let address = program.listens("management");
     let list = |path: &str| -> Value {
         serde_json::from_str(&http(address, "GET", path, "").1).unwrap_or_default()
@@ -233,7 +235,7 @@ fn member(root: &Path, links: [&str; 3], node: usize) -> Command {
 
 /// Starts the nodes, runs the check against the first, and stops them.
 fn run_nodes(nodes: impl IntoIterator<Item = Command>, check: impl Fn(SocketAddr)) {
-    let mut programs = Vec::from_iter(nodes.into_iter().map(Program::start));
+    let mut programs = Vec::from_iter(nodes.into_iter().map(BrokerProcess::spawn));
     let addresses = Vec::from_iter(
         programs
             .iter_mut()

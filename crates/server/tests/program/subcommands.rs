@@ -4,7 +4,7 @@ use std::os::unix::net::UnixDatagram;
 
 use rustix::process::Signal;
 
-use crate::support::{Program, command, temp_dir};
+use crate::support::{BrokerProcess, command, temp_dir};
 
 fn output(command: &mut std::process::Command) -> (Option<i32>, String, String) {
     let output = command.output().expect("it runs");
@@ -119,7 +119,7 @@ fn a_rabbitmq_conf_is_taken_over_and_what_is_lost_is_named() {
         "{log}"
     );
     let options = ["--rabbitmq-conf", conf];
-    let mut program = Program::start(command(&dir.path().join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &options));
     let line = program.line_with("ignoring unsupported rabbitmq.conf setting");
     assert!(line.contains("shovel.x"), "{line}");
     program.ready();
@@ -134,7 +134,7 @@ fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
     named.env("RABBITMQ_DEFAULT_PASS", "x");
     named.env("RABBITMQ_SERVER_START_ARGS", "x");
     named.env("RABBITMQ_LOGS", "-");
-    let mut program = Program::start(named);
+    let mut program = BrokerProcess::spawn(named);
     let line = program.line_with("starting");
     assert!(line.contains("rabbit@here"), "{line}");
     let line = program.line_with("ignoring unsupported environment variables");
@@ -150,14 +150,14 @@ fn variables_of_container_images_are_honoured_and_unknown_ones_named_once() {
 #[test]
 fn a_user_that_the_environment_names_is_made_even_where_others_are() {
     let dir = temp_dir();
-    let mut first = Program::start(command(dir.path(), &[]));
+    let mut first = BrokerProcess::spawn(command(dir.path(), &[]));
     first.ready();
     first.signal(Signal::TERM);
     assert_eq!(first.end().0.code(), Some(0));
     let mut named = command(dir.path(), &[]);
     named.env("RABBITMQ_DEFAULT_USER", "admin");
     named.env("RABBITMQ_DEFAULT_PASS", "x");
-    let mut second = Program::start(named);
+    let mut second = BrokerProcess::spawn(named);
     let line = second.line_with("created the first user");
     assert!(line.contains("admin"), "{line}");
     let line = second.line_with("the data directory");
@@ -175,7 +175,7 @@ fn the_service_manager_is_notified_of_ready_reloading_and_stopping() {
         .expect("set");
     let mut notified = command(&dir.path().join("data"), &[]);
     notified.env("NOTIFY_SOCKET", &path);
-    let mut program = Program::start(notified);
+    let mut program = BrokerProcess::spawn(notified);
     program.ready();
     let log = || {
         let mut words = [0; 256];

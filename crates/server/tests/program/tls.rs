@@ -20,7 +20,9 @@ use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion,
 };
 
-use crate::support::{GUEST, Program, TIMEOUT, command, http, http_over, refused, temp_dir, until};
+use crate::support::{
+    BrokerProcess, GUEST, TIMEOUT, command, http, http_over, refused, temp_dir, until,
+};
 
 /// An authority, and a folder for what it signs.
 struct Authority {
@@ -264,9 +266,9 @@ fn tls_options([certificate, key]: &[PathBuf; 2]) -> Vec<String> {
 }
 
 /// Where AMQPS, HTTPS and HTTP are.
-fn start(data: &Path, options: &[String]) -> (Program, [SocketAddr; 3]) {
+fn start(data: &Path, options: &[String]) -> (BrokerProcess, [SocketAddr; 3]) {
     let options: Vec<&str> = options.iter().map(String::as_str).collect();
-    let mut program = Program::start(command(data, &options));
+    let mut program = BrokerProcess::spawn(command(data, &options));
     let line = program.line_with("ready amqp=");
     let address = |name| crate::support::address_in(&line, name).expect("an address");
     let addresses = [
@@ -299,7 +301,7 @@ fn the_listeners_are_logged_with_rabbitmqs_text() {
     let dir = temp_dir();
     let files = authority.server("server", "broker.test");
     let (program, [amqps, _, _]) = start(dir.path(), &tls_options(&files));
-    let log = program.log.join("\n");
+    let log = program.earlier_lines().join("\n");
     let encrypted = format!("started TLS (SSL) listener on {amqps}");
     assert!(log.contains(&encrypted), "{log}");
     assert!(log.contains("started TCP listener on 127.0.0.1:"), "{log}");
@@ -455,7 +457,7 @@ fn versions_and_ciphers_can_be_narrowed() {
 }
 
 /// A broker that takes EXTERNAL, with a user of this name.
-fn external(login_from: &[&str], user: &str) -> (Authority, TempDir, Program, SocketAddr) {
+fn external(login_from: &[&str], user: &str) -> (Authority, TempDir, BrokerProcess, SocketAddr) {
     let authority = Authority::new("test authority");
     let dir = temp_dir();
     let mut options = tls_options(&authority.server("server", "broker.test"));

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use serde_json::Value;
 
-use crate::support::{GUEST, Program, command, http, temp_dir};
+use crate::support::{BrokerProcess, GUEST, command, http, temp_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -51,7 +51,7 @@ fn the_log_the_node_list_and_a_backup_name_the_version_even_as_rabbitmq() {
         "--set",
         "node.product=RabbitMQ",
     ];
-    let mut program = Program::start(command(&dir.path().join("data"), &options));
+    let mut program = BrokerProcess::spawn(command(&dir.path().join("data"), &options));
     let line = program.line_with("starting");
     assert!(line.contains(VERSION), "{line}");
     assert!(

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use self::Fault::{Cut, Flip, FlipTwo};
 use self::Place::{End, Start, Text};
 use super::{ALICE, MANAGEMENT, assert_messages, request, run_task, stop, unpack};
-use crate::support::{Program, command, http_as, refused, temp_dir};
+use crate::support::{BrokerProcess, command, http_as, refused, temp_dir};
 
 const JOURNAL: &str = "journal/0000000000000003.journal";
 const NEWEST: &str = "journal/0000000000000005.journal";
@@ -71,7 +71,7 @@ fn node(dir: &Path) -> Command {
 /// Returns the fixture after one run, which has given it a manifest.
 fn prepare() -> TempDir {
     let root = unpack("0.1.0/lone-node.tar.gz");
-    let mut program = Program::start(node(&root.path().join("lone")));
+    let mut program = BrokerProcess::spawn(node(&root.path().join("lone")));
     let address = program.listens("management");
     for queue in DECLARED {
         let path = format!("/api/queues/shop/{queue}");
@@ -138,7 +138,7 @@ fn accept_loss_keeps_everything_else_for_each_kind_of_file() {
         let (code, output) = run_task("check-data", dir);
         assert_eq!(code, Some(0), "{output}");
 
-        let mut program = Program::start(node(dir));
+        let mut program = BrokerProcess::spawn(node(dir));
         let address = program.listens("management");
         for (queue, all) in [("quorum", 5..100), ("classic", 5..70)] {
             let kept = all.filter(|number| queue != affected || !lost.contains(number));
@@ -181,7 +181,7 @@ fn accept_loss_keeps_the_messages_of_queues_whose_checkpoints_are_lost() {
                 ("RABBITMQ_DEFAULT_PASS", "rescue"),
                 ("RABBITMQ_DEFAULT_VHOST", "recovered"),
             ]);
-            let mut program = Program::start(start);
+            let mut program = BrokerProcess::spawn(start);
             let address = program.listens("management");
             for (id, name, numbers) in [(0, "quorum", 5..100), (1, "classic", 5..70)] {
                 let path = format!("/api/queues/recovered/queue-{id}/get");

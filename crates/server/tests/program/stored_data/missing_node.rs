@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::release::{Release, get, publish, texts};
 use super::{ALICE, can_listen, member, request, stop};
-use crate::support::{Program, http_as, until};
+use crate::support::{BrokerProcess, http_as, until};
 
 const POLICY: &str = "/api/policies/shop/floor";
 
@@ -25,8 +25,8 @@ fn set_policy(address: SocketAddr) -> u16 {
     http_as(ALICE, address, "PUT", POLICY, &policy.to_string()).0
 }
 
-fn start(links: [&str; 3], root: &Path, node: usize) -> Program {
-    Program::start(member(root, links, node))
+fn start(links: [&str; 3], root: &Path, node: usize) -> BrokerProcess {
+    BrokerProcess::spawn(member(root, links, node))
 }
 
 pub(super) fn open_with_a_majority(release: &Release) {
@@ -61,14 +61,19 @@ pub(super) fn wait_beside_the_previous_release(release: &Release, previous: &Pat
     let mut command = Command::new(previous);
     command.args(member(root.path(), release.links, 2).get_args());
     command.env_clear().stderr(std::process::Stdio::piped());
-    let mut second = Program::start(command);
+    let mut second = BrokerProcess::spawn(command);
     let mut first = start(release.links, root.path(), 1);
     first.line_with("because node 3 has not linked");
     // The waiting node is a member of the majority, and leaves the groups to the other one.
     let address = second.listens("management");
     assert_confirms(address, "while node 1 waits");
     assert_ne!(set_policy(address), 201, "the rules have changed");
-    assert!(!first.log.iter().any(|line| line.contains("ready amqp=")));
+    assert!(
+        !first
+            .earlier_lines()
+            .iter()
+            .any(|line| line.contains("ready amqp="))
+    );
 
     stop(vec![second]);
     let second = start(release.links, root.path(), 2);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::release::{PLACES, Release, column, read};
 use super::{MANAGEMENT, request, stop};
-use crate::support::{Program, command, http_as, until};
+use crate::support::{BrokerProcess, command, http_as, until};
 
 /// The user of each place's policy file, and its name with the password `singer` in base64.
 const FILE_USERS: [(&str, &str); 2] = [("carol", "Y2Fyb2w6c2luZ2Vy"), ("dave", "ZGF2ZTpzaW5nZXI=")];
@@ -137,7 +137,7 @@ pub(super) fn await_superseded(address: SocketAddr, expected: &[&str]) {
 pub(super) fn assert_unchanged_on_a_standalone_node(release: &Release, policies: u32) {
     for root in [release.unpack("lone-node"), release.restored_standalone()] {
         let node = command(&root.path().join("lone"), &["--set", MANAGEMENT]);
-        let mut program = Program::start(with_policies(node, &policy_directory(release)));
+        let mut program = BrokerProcess::spawn(with_policies(node, &policy_directory(release)));
         let line = program.line_with("policy files applied");
         let ending = format!("policies={policies} changes=0");
         assert!(line.ends_with(&ending), "{line}");

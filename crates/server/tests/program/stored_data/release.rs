@@ -23,7 +23,7 @@ use super::{
     ALICE, MANAGEMENT, assert_whole, can_listen, member, request, run_cluster, run_task, stop,
     unpack,
 };
-use crate::support::{Program, command, http_as, until};
+use crate::support::{BrokerProcess, command, http_as, until};
 
 /// `bob:builder`, in base64.
 const BOB: &str = "Ym9iOmJ1aWxkZXI=";
@@ -232,7 +232,7 @@ impl Release {
     fn run_standalone(&self, dir: &Path) {
         let (code, report) = run_task("check-data", dir);
         assert_eq!(code, Some(0), "{report}");
-        let mut program = Program::start(command(dir, &["--set", MANAGEMENT]));
+        let mut program = BrokerProcess::spawn(command(dir, &["--set", MANAGEMENT]));
         (self.assert_contents)(program.listens("management"));
         stop(vec![program]);
     }
