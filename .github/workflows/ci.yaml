@@ -41,6 +41,11 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: .ci/prepare test
+      # Keeps the downloaded crates and their builds. The jobs of a release build everything anew.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-bin: false # The image has the toolchain.
+          cache-on-failure: true
       - if: github.event_name != 'schedule'
         run: .ci/run
       # This includes 3,000 simulator seeds, which start at the current time.
