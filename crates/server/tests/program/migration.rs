@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::{Program, address_in, http, http_as, refused, temp_dir, until};
+use crate::support::{BrokerProcess, address_in, http, http_as, refused, temp_dir, until};
 
 const LISTENERS: &str = "listeners.tcp.1 = 127.0.0.1:0\nprometheus.tcp.listener = none\n\
                          management.listener.ip = 127.0.0.1\nmanagement.listener.port = 0\n";
@@ -70,7 +70,7 @@ fn definitions_of_a_rabbitmq_conf_replace_guest_and_are_imported_at_every_start(
     let dir = temp_dir();
     write_definitions(dir.path(), "bindings", json!([]));
     for _ in 0..2 {
-        let mut program = Program::start(configured(dir.path(), LOAD));
+        let mut program = BrokerProcess::spawn(configured(dir.path(), LOAD));
         let api = program.listens("management");
         assert_eq!(as_app(api, "GET", "/api/users/guest").0, 404);
         assert_eq!(as_app(api, "DELETE", "/api/queues/%2F/jobs").0, 204);
@@ -123,7 +123,7 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
         let (code, text) = check(configured(dir.path(), LOAD));
         assert_eq!(code, Some(0), "{text}");
         assert!(text.contains(expected), "{text}");
-        let mut program = Program::start(configured(dir.path(), LOAD));
+        let mut program = BrokerProcess::spawn(configured(dir.path(), LOAD));
         let line = program.line_with(expected);
         assert!(line.contains("WARN"), "{line}");
         program.ready();
@@ -133,7 +133,7 @@ fn check_config_and_the_log_name_what_is_dropped_skipped_or_idle() {
 #[test]
 fn check_config_only_warns_about_objects_that_the_data_directory_may_have() {
     let dir = temp_dir();
-    Program::start(configured(dir.path(), "")).ready();
+    BrokerProcess::spawn(configured(dir.path(), "")).ready();
     let definitions = json!({"permissions": [permission("guest")]});
     fs::write(dir.path().join("d.json"), definitions.to_string()).expect("written");
     let (code, text) = check(configured(dir.path(), LOAD));
@@ -153,7 +153,7 @@ fn the_first_user_gets_the_tags_and_permissions_of_the_file() {
                  default_permissions.read = ^r";
     let mut first = configured(dir.path(), lines);
     first.env("NAME", "app").env("PASSWORD", "pw");
-    let mut program = Program::start(first);
+    let mut program = BrokerProcess::spawn(first);
     let (_, body) = as_app(program.listens("management"), "GET", "/api/whoami");
     assert!(body.contains(r#""tags":["management"]"#), "{body}");
     drop(program);
@@ -161,7 +161,7 @@ fn the_first_user_gets_the_tags_and_permissions_of_the_file() {
     // Only an administrator can read permissions.
     let mut second = configured(dir.path(), "");
     second.env("RABBITMQ_DEFAULT_USER", "guest");
-    let mut program = Program::start(second);
+    let mut program = BrokerProcess::spawn(second);
     let (_, body) = http(
         program.listens("management"),
         "GET",
@@ -194,7 +194,7 @@ fn every_listener_of_the_file_is_opened() {
             vec!["amqp", "additional_amqp", "amqps", "additional_amqps"],
         ),
     ] {
-        let mut program = Program::start(configured(dir.path(), lines));
+        let mut program = BrokerProcess::spawn(configured(dir.path(), lines));
         let ready = program.line_with("ready amqp=");
         for listener in listeners {
             let address = address_in(&ready, listener).unwrap_or_else(|| panic!("{ready}"));
@@ -214,7 +214,7 @@ fn an_unsupported_security_setting_fails_the_check_and_the_start() {
         assert!(!text.contains("is valid"), "{text}");
     }
     let harmless = "trust_store.directory = /trusted";
-    Program::start(configured(dir.path(), harmless)).ready();
+    BrokerProcess::spawn(configured(dir.path(), harmless)).ready();
 }
 
 #[test]
@@ -240,7 +240,7 @@ fn an_applications_variables_create_no_user() {
     let mut shared = configured(dir.path(), "");
     shared.env("RABBITMQ_USERNAME", "app");
     shared.env("RABBITMQ_PASSWORD", "pw");
-    let mut program = Program::start(shared);
+    let mut program = BrokerProcess::spawn(shared);
     let api = program.listens("management");
     assert_eq!(http(api, "GET", "/api/users/app", "").0, 404);
 }
@@ -250,7 +250,7 @@ fn virtual_hosts_get_the_default_limits() {
     let dir = temp_dir();
     let lines = "default_limits.vhosts.1.pattern = ^tenant\n\
                  default_limits.vhosts.1.max_queues = 7\nvhost_max = 2";
-    let mut program = Program::start(configured(dir.path(), lines));
+    let mut program = BrokerProcess::spawn(configured(dir.path(), lines));
     let api = program.listens("management");
     assert_eq!(http(api, "PUT", "/api/vhosts/tenant", "{}").0, 201);
     let limits = |path: &str| http(api, "GET", path, "").1;
@@ -276,12 +276,12 @@ fn every_new_password_is_stored_with_the_hashing_module_of_the_file() {
     let dir = temp_dir();
     write_definitions(dir.path(), "exchanges", json!([]));
     let lines = format!("{module}load_definitions = d.json");
-    let mut program = Program::start(configured(dir.path(), &lines));
+    let mut program = BrokerProcess::spawn(configured(dir.path(), &lines));
     expect_login(program.listens("management"), "app", APP);
     drop(program);
 
     let dir = temp_dir();
-    let mut program = Program::start(configured(dir.path(), &module));
+    let mut program = BrokerProcess::spawn(configured(dir.path(), &module));
     let api = program.listens("management");
     expect_login(api, "guest", "Z3Vlc3Q6Z3Vlc3Q=");
     let (_, hashed) = http(api, "GET", "/api/auth/hash_password/pw", "");

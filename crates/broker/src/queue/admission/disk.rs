@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use broker_core::Millis;
-use broker_core::flow::{DiskLimit, DiskPass};
+use broker_core::flow::{Claim, DiskLimit, DiskPass, Exemption};
 use broker_core::settings::QueueKind;
 
 use super::{AdmissionControl, AdmissionState, Load};
@@ -26,11 +26,7 @@ impl AdmissionState {
 
     /// Returns whether a disk limit holds the queue's publishers, but not work with this pass.
     pub(super) fn passes_disk_limit(&self, pass: DiskPass) -> bool {
-        match pass {
-            DiskPass::None => false,
-            DiskPass::Worker => self.is_open_to_workers && !self.is_beyond_disk_allowance(),
-            DiskPass::Neutral => self.disk_limit().is_some(),
-        }
+        self.exemption(Claim::Disk(pass)) == Exemption::DiskLimit
     }
 
     /// Returns whether a disk limit of this node lets not even workers add to the queue.
