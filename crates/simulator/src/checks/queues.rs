@@ -91,7 +91,7 @@ fn check_single_active(timeline: &Timeline, queue: Queue, violations: &mut Vec<V
 
 /// Returns whether `reject-publish` could not refuse a confirmed message: "publishes that are being
 /// replicated when the leader changes are accepted even above the limit"
-/// (`docs/internals/replication.md`).
+/// (`crates/broker/replication-design.md`).
 fn was_accepted_in_failover(timeline: &Timeline, confirmed: &Entry) -> bool {
     let published_at = timeline.by_message[&confirmed.message][0].at;
     timeline.has_failover(confirmed.queue, published_at..confirmed.at)

@@ -492,7 +492,7 @@ impl<'a> Subject<'a> {
         let choice = previous.filter(|seen| seen.step == CopyStep::Overflowed);
         let chosen_at = choice.map_or(at, |seen| seen.at);
         // "Just after a failover, unacknowledged messages count as ready, so `reject-publish` may
-        // refuse early" (`docs/internals/replication.md`).
+        // refuse early" (`crates/broker/replication-design.md`).
         let mut ready =
             present.filter(|copy| !drops || Self { copy, ..*self }.holder(chosen_at).is_none());
         require(

@@ -16,7 +16,7 @@ use crate::history::{Answer, Check, CopyStep, Incarnation, Request, Step};
 use crate::pipeline::Pipeline;
 use crate::queues::{Queue, UNUSED_TIME};
 
-/// A change of the metadata holds everywhere "after one second" (`docs/internals/replication.md`).
+/// A change of the metadata holds everywhere "after one second" (`crates/broker/replication-design.md`).
 const LEASE_TIME: Duration = Duration::from_secs(1);
 
 /// Returns a line for each purge and deletion, which names its request.

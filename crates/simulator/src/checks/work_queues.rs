@@ -98,7 +98,7 @@ fn check_group_order(timeline: &Timeline, queue: Queue, violations: &mut Vec<Vio
 
 /// No leader sends a message after a newer one with its key. Clients cannot judge that: "deliveries
 /// that wait in the socket of a paused node still reach their consumer, however late"
-/// (`docs/internals/replication.md`).
+/// (`crates/broker/replication-design.md`).
 fn check_no_return(
     timeline: &Timeline,
     queue: Queue,
