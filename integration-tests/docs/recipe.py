@@ -2,7 +2,7 @@
 
 | Block                           | Meaning                                                     |
 |---------------------------------|-------------------------------------------------------------|
-| Any that begins with `# A.EXT`  | A file to save                                              |
+| Any that begins with `# A.EXT`  | A file to save; in JavaScript, it begins with `// A.EXT`    |
 | `sh`                            | Commands, which must all succeed                            |
 | `text`, after commands          | Their output, in which `...` matches anything               |
 | `diff`                          | An edit of a file                                           |
@@ -23,7 +23,7 @@ from pathlib import Path
 from broker import BINARIES, ENVIRONMENT, TIMEOUT_S, wait_until
 from pages import fenced_blocks
 
-FILE_NAME = re.compile(r"# ([\w-]+\.\w+)\n")
+FILE_NAME = re.compile(r"(?:#|//) ([\w-]+\.\w+)\n")
 GIT_ENVIRONMENT = {
     "GIT_CONFIG_GLOBAL": os.devnull,
     "GIT_CONFIG_NOSYSTEM": "1",
@@ -147,5 +147,6 @@ class Recipe:
                 error.add_note(f"The commands\n{commands}printed:\n{terminal.output()}")
                 raise
             finally:
-                if process.poll() is None:
+                # Commands in the background can outlive a shell that has failed.
+                with contextlib.suppress(ProcessLookupError):
                     os.killpg(process.pid, signal.SIGKILL)
