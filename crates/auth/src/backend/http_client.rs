@@ -18,6 +18,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use percent_encoding::percent_decode_str;
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{ClientConfig, RootCertStore};
 use tls::{OutgoingTls, OutgoingTlsOptions, TlsError};
 use tokio::sync::Semaphore;
@@ -183,7 +184,9 @@ impl HttpClient {
     ) -> Result<Self, TlsError> {
         let config = match &tls {
             Some(options) => OutgoingTls::load(options)?.config(),
-            None => ClientConfig::builder()
+            None => ClientConfig::builder_with_provider(default_provider().into())
+                .with_safe_default_protocol_versions()
+                .expect("the default provider supports the default versions")
                 .with_root_certificates(RootCertStore::empty())
                 .with_no_client_auth()
                 .into(),
