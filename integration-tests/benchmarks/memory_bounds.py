@@ -15,7 +15,7 @@ The watermark is 128 MiB unless stated. Beside each load, another virtual host w
 `remembered-keys`   Empty queues remember deduplication keys. The node then restarts.
 `together`          Three nodes. A load of each kind at once, with clients spread over the nodes.
 
-`hash-unbinding`, `vhost-deletion` and `headers-routing` compare the CPU time at two sizes.
+`hash-unbinding` and `vhost-deletion` compare the CPU time at two sizes.
 """
 
 import argparse
@@ -193,7 +193,6 @@ SCENARIOS: dict[str, Memory | Cost] = {
     "together": Memory(TOGETHER, cluster=True),
     "hash-unbinding": Cost(scaling.hash_unbinding),
     "vhost-deletion": Cost(scaling.vhost_deletion),
-    "headers-routing": Cost(scaling.headers_routing),
 }
 
 

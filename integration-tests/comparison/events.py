@@ -5,7 +5,7 @@ import dataclasses
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 
-from brokers import Alarm, Broker, wait_until
+from benchmark_kit.brokers import Alarm, Broker, wait_until
 from clients import Client
 
 # On three nodes, each begins an event with one role. A single node has all three.

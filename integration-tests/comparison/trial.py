@@ -12,7 +12,7 @@ import pika
 import events
 from applications import APPLICATIONS
 from benchmark_kit import BenchmarkError
-from brokers import POLL_SECONDS, Broker, wait_until
+from benchmark_kit.brokers import POLL_SECONDS, Broker, wait_until
 from clients import Channel, Job, connect
 
 # The row for problems that concern no application's queue.

@@ -1,4 +1,4 @@
-"""What the benchmarks of a cluster on loopback share."""
+"""What the benchmarks and the comparison with RabbitMQ share."""
 
 RETRY_SECONDS = 0.02
 

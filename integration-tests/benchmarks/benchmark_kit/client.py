@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import math
+import ssl
 import struct
 from collections.abc import AsyncIterator, Mapping, Sequence
+from typing import NamedTuple
 
 from . import RETRY_SECONDS, BenchmarkError
 
@@ -24,6 +26,8 @@ QUEUE_BIND, QUEUE_DELETE = (50, 20), (50, 40)
 BASIC_CONSUME, BASIC_DELIVER = (60, 20), (60, 60)
 BASIC_PUBLISH, BASIC_RETURN, BASIC_ACK, BASIC_NACK = (60, 40), (60, 50), (60, 80), (60, 120)
 BASIC_QOS, BASIC_QOS_OK = (60, 10), (60, 11)
+BASIC_CANCEL, BASIC_REJECT, TX_SELECT, TX_ROLLBACK = (60, 30), (60, 90), (90, 10), (90, 30)
+BASIC_GET, QUEUE_PURGE, QUEUE_UNBIND = (60, 70), (50, 30), (50, 50)
 CONFIRM_SELECT, CONFIRM_SELECT_OK = (85, 10), (85, 11)
 # The flags of `queue.declare`.
 PASSIVE, DURABLE, EXCLUSIVE, AUTO_DELETE = 1, 2, 4, 8
@@ -31,6 +35,13 @@ PASSIVE, DURABLE, EXCLUSIVE, AUTO_DELETE = 1, 2, 4, 8
 
 class RefusedError(BenchmarkError):
     """The broker closed a channel or a connection, or returned a message."""
+
+
+class Delivery(NamedTuple):
+    tag: int
+    header: bytes
+    # The first frame of the body.
+    start: bytes
 
 
 def short_string(text: str) -> bytes:
@@ -71,9 +82,12 @@ def publish_frames(
     body: bytes = BODY,
     exchange: str = "",
     reply_to: str = "",
+    priority: int = 0,
 ) -> bytes:
     """Return a mandatory, persistent publish."""
     flags, encoded = (0x3000, table(headers) + b"\x02") if headers else (0x1000, b"\x02")
+    if priority:
+        flags, encoded = flags | 0x0800, encoded + bytes([priority])
     if reply_to:
         flags, encoded = flags | 0x0200, encoded + short_string(reply_to)
     header = struct.pack(">HHQH", BASIC_PUBLISH[0], 0, len(body), flags) + encoded
@@ -153,22 +167,32 @@ class Client:
         reply = await self.request(QUEUE_DECLARE, declaration(queue, arguments or {}, flags))
         return int.from_bytes(reply[-8:-4])
 
-    async def declare_exchange(self, exchange: str, kind: str) -> None:
-        await self.request(EXCHANGE_DECLARE, names(exchange, kind) + bytes([DURABLE]) + table({}))
+    async def declare_exchange(
+        self, exchange: str, kind: str, arguments: Fields | None = None
+    ) -> None:
+        fields = names(exchange, kind) + bytes([DURABLE]) + table(arguments or {})
+        await self.request(EXCHANGE_DECLARE, fields)
 
     async def take(self, bytes_per_second: float = math.inf, *, ack: bool = True) -> bytes:
         """Read the next delivery, and return its content header."""
+        delivery = await self.delivery(bytes_per_second)
+        if ack:
+            self.settle(BASIC_ACK, delivery.tag)
+        return delivery.header
+
+    def settle(self, method: Method, tag: int, flags: int = 0) -> None:
+        """Send an ack, a nack or a reject."""
+        self.writer.write(method_frame(method, struct.pack(">QB", tag, flags)))
+
+    async def delivery(self, bytes_per_second: float = math.inf) -> Delivery:
         _, arguments = await self.receive(BASIC_DELIVER)
         _, header = await self.next_frame()
-        missing = int.from_bytes(header[4:12])
+        missing, start = int.from_bytes(header[4:12]), b""
         while missing:
             _, part = await self.next_frame()
-            missing -= len(part)
+            missing, start = missing - len(part), start or part
             await asyncio.sleep(len(part) / bytes_per_second)
-        if ack:
-            tag = arguments[1 + arguments[0] :][:8]
-            self.writer.write(method_frame(BASIC_ACK, tag + bytes(1)))
-        return header
+        return Delivery(int.from_bytes(arguments[1 + arguments[0] :][:8]), header, start)
 
     async def set_prefetch(self, count: int) -> None:
         await self.call(BASIC_QOS, struct.pack(">IHB", 0, count, 0), BASIC_QOS_OK)
@@ -209,8 +233,10 @@ class Client:
 
 
 @contextlib.asynccontextmanager
-async def connected(port: int, vhost: str = "/", user: str = "guest") -> AsyncIterator[Client]:
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+async def connected(
+    port: int, vhost: str = "/", user: str = "guest", *, tls: ssl.SSLContext | None = None
+) -> AsyncIterator[Client]:
+    reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
     with contextlib.closing(writer):
         client = Client(reader, writer)
         await client.open(vhost, user)

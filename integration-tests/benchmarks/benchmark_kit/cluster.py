@@ -1,14 +1,14 @@
-"""Three broker processes on loopback. CPU time and memory are read from Linux's /proc."""
+"""Three broker processes on loopback. Reading their CPU time and memory needs Linux."""
 
 import asyncio
 import base64
 import contextlib
 import json
-import os
 import random
 import re
 import shlex
 import socket
+import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 
@@ -73,9 +73,8 @@ class Node:
         return body
 
     def cpu_seconds(self) -> float:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        user_ticks, system_ticks = int(fields[11]), int(fields[12])
-        return (user_ticks + system_ticks) / os.sysconf("SC_CLK_TCK")
+        # The clock that clock_getcpuclockid(3) returns. /proc counts only in steps of 10 ms.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def memory_mib(self, field: str) -> float:
         """Return `VmRSS`, the resident memory, `VmHWM`, its peak, or `RssAnon`, without files."""

@@ -46,16 +46,3 @@ async def vhost_deletion(node: Node, scale: int) -> float:
     for vhost in vhosts[::4]:
         await node.delete(f"vhosts/{vhost}")
     return await settled_cpu_seconds(node) - before
-
-
-async def headers_routing(node: Node, scale: int) -> float:
-    """Publish to a headers exchange with 2,000 bindings, 2,000 times at any scale."""
-    async with connected(node.listeners["amqp"]) as client:
-        await client.declare("q", flags=amqp.EXCLUSIVE)
-        for nth in range(2000 * scale):
-            arguments = {"x-match": "all", "kind": "order", "customer": str(nth)}
-            await client.request(amqp.QUEUE_BIND, amqp.binding("q", "amq.headers", "", arguments))
-        before = await settled_cpu_seconds(node)
-        headers = [{"kind": "order", "customer": str(nth * scale)} for nth in range(2000)]
-        await client.publish_once([""] * len(headers), headers, exchange="amq.headers")
-        return node.cpu_seconds() - before

@@ -5,8 +5,7 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
-import brokers
-from benchmark_kit import BenchmarkError
+from . import BenchmarkError, brokers
 
 # Erlang's schedulers must not busy-wait, which would starve the applications on a small machine.
 ERLANG_FLAGS = "+sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}"
@@ -17,9 +16,17 @@ def node_name(at: int) -> str:
 
 
 class RabbitMQ(brokers.Broker):
-    def __init__(self, directory: Path, size: int, programs: Path) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        size: int,
+        programs: Path,
+        plugins: Sequence[str] = (),
+        settings: Sequence[str] = (),
+    ) -> None:
         super().__init__(directory, size)
-        self.programs = programs
+        self.programs, self.settings = programs, settings
+        self.plugins = ["rabbitmq_management", *plugins]
         self.environment = [
             "env",
             f"HOME={directory}",
@@ -35,7 +42,7 @@ class RabbitMQ(brokers.Broker):
         ]
 
     async def boot(self) -> None:
-        (self.directory / "plugins").write_text("[rabbitmq_management].\n")
+        (self.directory / "plugins").write_text(f"[{','.join(self.plugins)}].\n")
         cookie = self.directory / ".erlang.cookie"
         cookie.touch(0o600)
         cookie.write_text(secrets.token_hex())
@@ -53,7 +60,15 @@ class RabbitMQ(brokers.Broker):
             "management.tcp.ip = 127.0.0.1",
             f"management.tcp.port = {self.http_ports[at]}",
             "cluster_formation.peer_discovery_backend = classic_config",
+            *self.settings,
         ]
+        if "rabbitmq_prometheus" in self.plugins:
+            lines.append("prometheus.tcp.ip = 127.0.0.1")
+            lines.append(f"prometheus.tcp.port = {self.metrics_ports[at]}")
+        if self.certificate:
+            lines.append(f"listeners.ssl.default = 127.0.0.1:{self.tls_ports[at]}")
+            lines += (f"ssl_options.{key} = {self.certificate}" for key in ("certfile", "keyfile"))
+            lines.append("ssl_options.verify = verify_none")
         for peer in range(self.size):
             lines.append(f"cluster_formation.classic_config.nodes.{peer + 1} = {node_name(peer)}")
         return "\n".join(lines) + "\n"

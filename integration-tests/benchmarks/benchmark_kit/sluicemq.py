@@ -4,8 +4,7 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-import brokers
-from benchmark_kit import cluster
+from . import brokers, cluster
 
 
 class SluiceMQ(brokers.Broker):
@@ -14,19 +13,24 @@ class SluiceMQ(brokers.Broker):
     def __init__(self, directory: Path, size: int, program: Path, settings: Sequence[str]) -> None:
         super().__init__(directory, size)
         self.program, self.settings = program, settings
+        # Where the nodes reach each other, which can be through proxies.
+        self.peer_ports = self.cluster_ports
 
     def node_command(self, at: int) -> list[str]:
         if self.size == 1:
             command = [str(self.program), f"--data-dir={self.directory}/node-1"]
         else:
-            ports = self.cluster_ports
-            command = cluster.node_command(self.program, self.directory, at + 1, ports[at], ports)
+            port, peers = self.cluster_ports[at], self.peer_ports
+            command = cluster.node_command(self.program, self.directory, at + 1, port, peers)
         settings = [
             f"listeners.amqp=127.0.0.1:{self.amqp_ports[at]}",
             f"listeners.management=127.0.0.1:{self.http_ports[at]}",
-            "listeners.metrics=127.0.0.1:0",
+            f"listeners.metrics=127.0.0.1:{self.metrics_ports[at]}",
             *self.settings,
         ]
+        if self.certificate:
+            settings.append(f"listeners.amqps=127.0.0.1:{self.tls_ports[at]}")
+            settings += (f"tls.{key}={self.certificate}" for key in ("certificate", "private_key"))
         return command + [f"--set={each}" for each in settings]
 
     async def set_alarm_limit(self, at: int, alarm: brokers.Alarm, exceeded: bool) -> None:

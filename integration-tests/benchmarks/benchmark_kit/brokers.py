@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, Self
 
-from benchmark_kit import BenchmarkError
-from benchmark_kit.cluster import Node, free_ports
+from . import BenchmarkError
+from .cluster import Node, free_ports
 
 Alarm = Literal["memory", "disk"]
 
@@ -50,9 +50,11 @@ class Broker(abc.ABC):
     def __init__(self, directory: Path, size: int) -> None:
         self.directory, self.size = directory, size
         # Clients reconnect to the same addresses, so the ports must outlast a restart.
-        ports = free_ports(3 * size + 1)
-        self.amqp_ports, self.http_ports = ports[:size], ports[size : 2 * size]
-        self.cluster_ports, self.spare_port = ports[2 * size : -1], ports[-1]
+        self.spare_port, *ports = free_ports(5 * size + 1)
+        self.amqp_ports, self.tls_ports, self.cluster_ports = ports[0::5], ports[1::5], ports[2::5]
+        self.http_ports, self.metrics_ports = ports[3::5], ports[4::5]
+        # A PEM file with a certificate and its key. If it is set, the nodes listen on `tls_ports`.
+        self.certificate: Path | None = None
         self.nodes: dict[int, Node] = {}
         self._starts = 0
         self._processes = contextlib.AsyncExitStack()
@@ -98,7 +100,11 @@ class Broker(abc.ABC):
 
     async def start(self, at: int) -> None:
         node = self.nodes[at] = await self.spawn(f"node-{at + 1}", self.node_command(at))
-        node.listeners["management"] = self.http_ports[at]
+        node.listeners = {
+            "amqp": self.amqp_ports[at],
+            "management": self.http_ports[at],
+            "metrics": self.metrics_ports[at],
+        }
 
         async def serves_or_exited() -> object:
             check = "health/checks/ready-to-serve-clients"

@@ -1,0 +1,59 @@
+"""Connections and channels. The size counts them."""
+
+import asyncio
+import ssl
+
+from benchmark_kit import client as amqp
+
+from ..trial import Trial, expect, until
+from . import clients
+
+AT_ONCE = 50
+
+
+async def open_many(trial: Trial) -> None:
+    for first in range(0, trial.size, AT_ONCE):
+        await asyncio.gather(*(trial.connect() for _ in range(min(AT_ONCE, trial.size - first))))
+
+    async def all_are_counted() -> bool:
+        totals = (await trial.api("GET", "overview"))["object_totals"]
+        return bool(min(totals["connections"], totals["channels"]) >= trial.size)
+
+    await until(all_are_counted)
+
+
+async def reconnect(trial: Trial, *, secure: bool) -> None:
+    tls = ssl.create_default_context(cafile=trial.broker.certificate) if secure else None
+    port = (trial.broker.tls_ports if secure else trial.broker.amqp_ports)[0]
+    async with trial.timed(trial.size):
+        for _ in range(trial.size):
+            async with amqp.connected(port, trial.vhost, tls=tls) as client:
+                await client.request(amqp.CONNECTION_CLOSE, b"\x00\xc8" + bytes(5))
+
+
+async def channel_churn(trial: Trial) -> None:
+    client = await trial.connect()
+    async with trial.timed(trial.size):
+        for _ in range(trial.size):
+            await clients.close_channel(client)
+
+
+async def disconnect(trial: Trial) -> None:
+    """Clients with an exclusive queue each go away at once."""
+    owners = [await trial.connect() for _ in range(trial.size)]
+    await asyncio.gather(
+        *(each.declare(f"q-{nth}", flags=amqp.EXCLUSIVE) for nth, each in enumerate(owners))
+    )
+
+    async def queues() -> int:
+        path = f"queues/{trial.vhost}?disable_stats=true&columns=name"
+        return len(await trial.api("GET", path))
+
+    async def all_are_gone() -> bool:
+        return await queues() == 0
+
+    expect("the exclusive queues", await queues(), trial.size)
+    async with trial.timed(trial.size):
+        for owner in owners:
+            owner.writer.close()
+        await until(all_are_gone)

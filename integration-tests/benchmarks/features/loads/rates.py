@@ -1,0 +1,81 @@
+"""Rows that `sluicemq-perf` drives, and idle nodes."""
+
+import asyncio
+from typing import Any
+
+from benchmark_kit.client import Fields
+
+from ..trial import Trial, expect
+from . import clients
+
+QUIET_PUBLISHER = "--queue quiet --rate 200 --confirm-window 1000"
+IMPORT = "--queue import --size 2500 --confirm-window 1500"
+LARGE_MESSAGES = 3
+
+
+async def carry(trial: Trial, count: int, flags: str, kind: str = "quorum") -> dict[str, Any]:
+    """Publish and consume, with the connections spread over the nodes."""
+    arguments: Fields = {"x-queue-type": kind}
+    await (await trial.connect()).declare("jobs", arguments)
+    flags = f"--queue jobs --verify --messages {count} {flags}"
+    async with trial.timed(count):
+        report = await trial.perf(flags, range(trial.broker.size))
+    expect("the consumed messages", (report["consumed"], report["verified"]), (count, True))
+    return report
+
+
+async def saturated(
+    trial: Trial, flags: str = "--confirm-window 200", kind: str = "quorum"
+) -> None:
+    await carry(trial, trial.size, flags, kind)
+
+
+async def many_consumers(trial: Trial) -> None:
+    """The size counts consumers, which get ten messages each."""
+    flags = f"--consumers {trial.size} --consumers-per-connection 50 --prefetch 1"
+    await carry(trial, 10 * trial.size, f"{flags} --confirm-window 200")
+
+
+async def steady(trial: Trial, rate: int) -> None:
+    """The size counts milliseconds."""
+    report = await carry(trial, trial.size * rate // 1000, f"--rate {rate} --confirm-window 1000")
+    trial.sample["latency_ms"] = report["latency_us"]["p50"] / 1000
+    trial.sample["confirm_ms"] = report["confirm_latency_us"]["p50"] / 1000
+
+
+async def large_messages(trial: Trial) -> None:
+    """The size counts KiB."""
+    await carry(trial, LARGE_MESSAGES, f"--size {trial.size * 1024} --confirm-window 1 --idle 30")
+
+
+async def idle(trial: Trial, seconds: float) -> None:
+    """An operation is one second."""
+    client = await trial.connect()
+    await client.declare("idle")
+    async with trial.timed(seconds):
+        await asyncio.sleep(seconds)
+    trial.sample["memory_mib"] = sum(n.memory_mib("VmRSS") for n in trial.broker.nodes.values())
+    await clients.send(client, clients.numbered("idle", 1))
+
+
+async def beside_import(trial: Trial) -> None:
+    """Run a quiet publisher and an import alone, and then together. The size counts ms."""
+
+    async def run(flags: str) -> tuple[float, float]:
+        report = await trial.perf(f"--queue-type quorum --time {trial.size / 1000} {flags}")
+        expect("the consumed messages", report["consumed"], report["published"])
+        return report["confirm_latency_us"]["p50"] / 1000, report["confirm_rate"]
+
+    # The journal's first files are slower to write than recycled ones.
+    await run(IMPORT)
+    alone_ms, _ = await run(QUIET_PUBLISHER)
+    _, rate_alone = await run(IMPORT)
+    async with trial.timed():
+        (beside_ms, _), (_, rate) = await asyncio.gather(run(QUIET_PUBLISHER), run(IMPORT))
+    trial.sample.update(
+        operations=rate * trial.size / 1000,
+        quiet_alone_ms=alone_ms,
+        quiet_slowdown=beside_ms / alone_ms,
+        import_rate_alone=rate_alone,
+        import_rate_kept=rate / rate_alone,
+    )
