@@ -328,8 +328,8 @@ CLUSTER = [
     Load(3, 10_000, [row for row in SCANS if row.core], backlog.dead_letters),
     Load(
         3,
-        1500,
-        [Row("beside-import-30ms", rates.beside_import, (aims.RATE_KEPT,), core=True)],
+        3000,
+        [Row("beside-import-30ms", rates.paced_import, (aims.RATE_KEPT,), core=True)],
         delay_ms=30,
     ),
 ]

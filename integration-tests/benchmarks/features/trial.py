@@ -115,26 +115,33 @@ class Trial:
         nodes = self.broker.nodes.values()
         return sum(node.cpu_seconds() for node in nodes if node.process.returncode is None)
 
-    async def _settled_cpu_seconds(self) -> float:
+    async def _busy_share(self, seconds: float) -> float:
+        """Return the share of a core that the nodes take in this time."""
+        before, began = self._cpu_seconds(), time.perf_counter()
+        await asyncio.sleep(seconds)
+        return (self._cpu_seconds() - before) / (time.perf_counter() - began)
+
+    async def _settled_cpu_seconds(self, background: float = 0) -> float:
         for _ in range(SETTLE_ATTEMPTS):
             before = self._cpu_seconds()
-            await asyncio.sleep(SETTLED_SECONDS)
-            if self._cpu_seconds() - before < SETTLED_SHARE * SETTLED_SECONDS:
+            if await self._busy_share(SETTLED_SECONDS) < SETTLED_SHARE + background:
                 return before
         return self._cpu_seconds()
 
     @contextlib.asynccontextmanager
     async def timed(self, operations: float = 1) -> AsyncIterator[None]:
         """Measure the block. The CPU time includes the work that the nodes finish after it."""
-        async with (
-            self._quiet_publisher() if self.has_quiet_publisher else contextlib.nullcontext()
-        ):
-            before = await self._settled_cpu_seconds()
+        await self._settled_cpu_seconds()
+        async with contextlib.AsyncExitStack() as stack:
+            background = 0.0
+            if self.has_quiet_publisher:
+                await stack.enter_async_context(self._quiet_publisher())
+                background = await self._busy_share(2 * SETTLED_SECONDS)
             self.sample.update(size=self.size, operations=operations, tool_cpu_seconds=0)
-            began = time.perf_counter()
+            before, began = self._cpu_seconds(), time.perf_counter()
             yield
             self.sample["seconds"] = time.perf_counter() - began
-            self.sample["cpu_seconds"] = await self._settled_cpu_seconds() - before
+            self.sample["cpu_seconds"] = await self._settled_cpu_seconds(background) - before
 
     @contextlib.asynccontextmanager
     async def _quiet_publisher(self) -> AsyncIterator[None]:

@@ -1,6 +1,7 @@
 """Rows that `sluicemq-perf` drives, and idle nodes."""
 
 import asyncio
+from functools import partial
 from typing import Any
 
 from benchmark_kit.client import Fields
@@ -8,8 +9,9 @@ from benchmark_kit.client import Fields
 from ..trial import Trial, expect
 from . import clients
 
-QUIET_PUBLISHER = "--queue quiet --rate 200 --confirm-window 1000"
+QUIET_PUBLISHER = "--queue quiet --confirm-window 1000"
 IMPORT = "--queue import --size 2500 --confirm-window 1500"
+OFFERED_RATE = 4000
 LARGE_MESSAGES = 3
 
 
@@ -58,24 +60,32 @@ async def idle(trial: Trial, seconds: float) -> None:
     await clients.send(client, clients.numbered("idle", 1))
 
 
+async def publish_for_a_time(trial: Trial, flags: str) -> tuple[float, float]:
+    """Return the median confirm in ms, and the confirms a second. The size counts ms."""
+    report = await trial.perf(f"--queue-type quorum --time {trial.size / 1000} {flags}")
+    expect("the consumed messages", report["consumed"], report["published"])
+    return report["confirm_latency_us"]["p50"] / 1000, report["confirm_rate"]
+
+
 async def beside_import(trial: Trial) -> None:
-    """Run a quiet publisher and an import alone, and then together. The size counts ms."""
-
-    async def run(flags: str) -> tuple[float, float]:
-        report = await trial.perf(f"--queue-type quorum --time {trial.size / 1000} {flags}")
-        expect("the consumed messages", report["consumed"], report["published"])
-        return report["confirm_latency_us"]["p50"] / 1000, report["confirm_rate"]
-
+    """Run a quiet publisher alone, and then beside an import at full speed."""
+    run, quiet = partial(publish_for_a_time, trial), f"{QUIET_PUBLISHER} --rate 200"
     # The journal's first files are slower to write than recycled ones.
     await run(IMPORT)
-    alone_ms, _ = await run(QUIET_PUBLISHER)
-    _, rate_alone = await run(IMPORT)
+    alone_ms, _ = await run(quiet)
     async with trial.timed():
-        (beside_ms, _), (_, rate) = await asyncio.gather(run(QUIET_PUBLISHER), run(IMPORT))
+        (beside_ms, _), (_, rate) = await asyncio.gather(run(quiet), run(IMPORT))
     trial.sample.update(
         operations=rate * trial.size / 1000,
         quiet_alone_ms=alone_ms,
         quiet_slowdown=beside_ms / alone_ms,
-        import_rate_alone=rate_alone,
-        import_rate_kept=rate / rate_alone,
     )
+
+
+async def paced_import(trial: Trial) -> None:
+    """Offer 10 MB a second beside a publisher of two messages a second."""
+    loads = (f"{QUIET_PUBLISHER} --rate 2", f"{IMPORT} --rate {OFFERED_RATE}")
+    await publish_for_a_time(trial, loads[1])
+    async with trial.timed():
+        _, (_, rate) = await asyncio.gather(*(publish_for_a_time(trial, each) for each in loads))
+    trial.sample.update(operations=rate * trial.size / 1000, import_rate_kept=rate / OFFERED_RATE)
