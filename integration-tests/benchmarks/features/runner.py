@@ -63,25 +63,25 @@ async def run_load(
         size *= 10
     while pending:
         # The rows that a failure at this point belongs to.
-        affected = pending[:]
+        affected, seconds = pending[:], 2 * options.timeout
         try:
             async with contextlib.AsyncExitStack() as resources:
                 broker = await fleet.broker_for(load)
                 scratch = resources.enter_context(tempfile.TemporaryDirectory(dir=fleet.directory))
                 vhost = f"load-{uuid.uuid4().hex[:8]}"
                 trial = Trial(broker, options.programs, vhost, size, resources, Path(scratch))
-                async with asyncio.timeout(options.timeout):
+                async with asyncio.timeout(seconds):
                     await broker.add_vhost(vhost)
                     if load.prepare:
                         await load.prepare(trial)
                 while pending:
-                    affected = pending[:1]
-                    await measure(trial, pending[0], run, options.timeout)
+                    affected, seconds = pending[:1], options.timeout
+                    await measure(trial, pending[0], run, seconds)
                     del pending[0]
         # A mistake in one row must not stop the others either.
         except Exception as error:
             for result in affected:
-                result.failures.append(f"{run}: {describe(error, options.timeout)}")
+                result.failures.append(f"{run}: {describe(error, seconds)}")
             del pending[: len(affected)]
             await fleet.close()
         else:

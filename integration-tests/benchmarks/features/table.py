@@ -184,7 +184,8 @@ CONNECTIONS = [
 ]
 
 QUEUES = [
-    ONE_NODE("import", 1000, topology.import_all, (SPEED, *IMPORTED), core=True),
+    ONE_NODE("import-200", 200, topology.import_all, (SPEED,)),
+    ONE_NODE("import", 1000, topology.import_all, IMPORTED, core=True),
     Load(
         1,
         1000,
@@ -238,7 +239,7 @@ FILES = [
     ),
     Load(
         1,
-        500,
+        60,
         [
             Row(
                 "sets-reload-unchanged",
