@@ -220,7 +220,8 @@ impl MetadataStore {
     /// Returns the event of a declaration that would modify nothing, if no node can serve clients without
     /// its object. The caller has checked that this node has missed no acknowledged change.
     pub(crate) fn redeclaration(&self, change: &MetadataChange) -> Option<MetadataEvent> {
-        let may_remove = Arc::strong_count(&self.pending_removals) > 1;
+        // In a cluster, the leader of a queue proposes its deletion, and this node may not have it yet.
+        let may_remove = self.proposer.is_some() || Arc::strong_count(&self.pending_removals) > 1;
         let event = self.read().redeclaration(change)?;
         // A client that has just left its temporary queue declares the exchange again before it binds the
         // next one. That must follow the deletion of the queue, which takes the exchange with it.
@@ -628,6 +629,18 @@ mod tests {
         assert_eq!(store.redeclaration(&old), None);
         store.on_barrier_passed(3);
         assert!(store.redeclaration(&new).is_some());
+    }
+
+    #[test]
+    fn a_member_redeclares_an_auto_delete_exchange_through_the_log() {
+        let (store, mut temporary) = (member_store(), declare_exchange("a"));
+        if let MetadataChange::DeclareExchange { auto_delete, .. } = &mut temporary {
+            *auto_delete = true;
+        }
+        store.apply_in_place(2, &temporary, b"{}", &|_| {}).unwrap();
+        store.on_barrier_passed(2);
+        assert!(store.read().redeclaration(&temporary).is_some());
+        assert_eq!(store.redeclaration(&temporary), None);
     }
 
     #[test]
