@@ -21,7 +21,7 @@ use crate::links::incoming::IncomingStreams;
 use crate::links::peer::{HANDSHAKE_TIME_MAX, LinkConfig, Peers};
 use crate::links::relay;
 use crate::links::security::Securing;
-use crate::links::send_queue::{LAST_PIECE, MORE_PIECES};
+use crate::links::send_queue::{LAST_PIECE, MORE_PIECES, PIECE_BYTES};
 use crate::links::{Links, PeerStatus};
 
 /// The largest frame: the largest batch plus a margin.
@@ -29,6 +29,8 @@ const FRAME_BYTES_MAX: usize = 576 << 20;
 const READ_BYTES: usize = 256 << 10;
 /// The most that is reserved for a frame before it has arrived.
 const EXPECTED_BYTES_MAX: usize = 16 << 20;
+/// A frame keeps spare capacity of at most its size divided by this.
+const SPARE_DIVISOR: usize = 16;
 /// How often the listener checks whether the links have been dropped.
 const STOP_CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -176,16 +178,23 @@ struct Pieces {
 impl Pieces {
     fn push(&mut self, piece: &[u8]) {
         if self.bytes.is_empty() {
-            self.bytes
-                .reserve(self.expected_bytes + self.expected_bytes / 8);
+            let margin = (self.expected_bytes / 8).min(PIECE_BYTES);
+            self.bytes.reserve(self.expected_bytes + margin);
         }
         self.bytes.extend_from_slice(piece);
     }
 
-    /// Returns the frame, in a buffer of its exact size.
+    /// Returns the frame, in a buffer of nearly its size.
+    ///
+    /// glibc maps fresh pages for a block that is larger than any that it has seen freed. If every
+    /// buffer were shrunk, that would apply to every large frame, and none would reuse memory.
     fn take(&mut self) -> Bytes {
         self.expected_bytes = self.bytes.len().min(EXPECTED_BYTES_MAX);
-        std::mem::take(&mut self.bytes).into_boxed_slice().into()
+        let mut frame = std::mem::take(&mut self.bytes);
+        if frame.capacity() - frame.len() > frame.len() / SPARE_DIVISOR {
+            frame.shrink_to_fit();
+        }
+        frame.into()
     }
 }
 
@@ -247,6 +256,17 @@ mod tests {
         prepare_read(&mut buffer);
         assert_eq!(buffer[..], [7]);
         assert!(buffer.capacity() > READ_BYTES);
+    }
+
+    #[test]
+    fn a_frame_keeps_its_buffer_unless_much_of_it_is_spare() {
+        let (mut pieces, piece) = (Pieces::default(), vec![7; PIECE_BYTES]);
+        for (count, kept_count) in [(20, 20), (20, 21), (21, 21), (2, 2)] {
+            (0..count).for_each(|_| pieces.push(&piece));
+            let frame = Vec::from(pieces.take());
+            assert_eq!(frame.len(), count * PIECE_BYTES);
+            assert_eq!(frame.capacity(), kept_count * PIECE_BYTES);
+        }
     }
 
     #[test]
