@@ -4,7 +4,7 @@
 
 use bytes::Buf;
 
-use crate::crc::crc32c;
+use crate::crc::{crc32c, crc32c_append};
 use crate::journal::sparse_index::SparseIndex;
 use crate::location::{FileId, StoreId};
 
@@ -174,6 +174,42 @@ fn parse_file_header(bytes: &[u8]) -> Option<SegmentHeader> {
     })
 }
 
+/// Returns the header of an item, with 0 as its checksum.
+#[inline]
+fn unsummed_item_header(
+    id: u64,
+    attributes: u64,
+    len: usize,
+    synced: u32,
+) -> [u8; ITEM_HEADER_BYTES as usize] {
+    let mut header = [0; ITEM_HEADER_BYTES as usize];
+    header[4..8].copy_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes());
+    header[8..16].copy_from_slice(&id.to_le_bytes());
+    header[16..24].copy_from_slice(&attributes.to_le_bytes());
+    header[24..28].copy_from_slice(&synced.to_le_bytes());
+    header[28..].copy_from_slice(&ITEM_MARK.to_le_bytes());
+    header
+}
+
+/// Returns the header and the padding that [`encode_item`] puts around the parts.
+pub(crate) fn encode_around_item(
+    id: u64,
+    attributes: u64,
+    parts: &[&[u8]],
+    synced: u32,
+) -> ([u8; ITEM_HEADER_BYTES as usize], &'static [u8]) {
+    static PADDING: [u8; ALIGNMENT as usize] = [0; ALIGNMENT as usize];
+    let len: usize = parts.iter().map(|part| part.len()).sum();
+    let mut header = unsummed_item_header(id, attributes, len, synced);
+    let crc = parts
+        .iter()
+        .copied()
+        .fold(crc32c(&header[4..]), crc32c_append);
+    header[..4].copy_from_slice(&crc.to_le_bytes());
+    let padding_bytes = item_frame_bytes(len as u64) as usize - header.len() - len;
+    (header, PADDING.split_at(padding_bytes).0)
+}
+
 /// Appends an item to `out`: header, parts and padding.
 pub(crate) fn encode_item(
     out: &mut Vec<u8>,
@@ -184,12 +220,7 @@ pub(crate) fn encode_item(
 ) {
     let start = out.len();
     let len: usize = parts.iter().map(|part| part.len()).sum();
-    out.extend_from_slice(&[0; 4]);
-    out.extend_from_slice(&u32::try_from(len).unwrap_or(u32::MAX).to_le_bytes());
-    out.extend_from_slice(&id.to_le_bytes());
-    out.extend_from_slice(&attributes.to_le_bytes());
-    out.extend_from_slice(&synced.to_le_bytes());
-    out.extend_from_slice(&ITEM_MARK.to_le_bytes());
+    out.extend_from_slice(&unsummed_item_header(id, attributes, len, synced));
     parts.iter().for_each(|part| out.extend_from_slice(part));
     let crc = crc32c(out.get(start + 4..).unwrap_or_default());
     if let Some(field) = out.get_mut(start..start + 4) {

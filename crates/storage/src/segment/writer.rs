@@ -15,7 +15,8 @@ use crate::error::{IoContext, Result, StorageError};
 use crate::location::{Location, StoreId};
 use crate::options::RECORD_BYTES_MAX;
 
-/// Appended items are buffered up to this size before they are written.
+/// Appended items are buffered up to this size before they are written. An item of this size is
+/// written from its own parts.
 const BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Default)]
@@ -112,14 +113,6 @@ impl SegmentWriter {
             None => self.create(files, store)?,
         };
         let (offset, len) = (offset_u32(open.end()), offset_u32(bytes));
-        let synced = offset_u32(open.synced);
-        format::encode_item(
-            &mut open.buffer,
-            item.id,
-            item.attributes,
-            item.parts,
-            synced,
-        );
         let entry = FooterEntry {
             id: item.id,
             offset,
@@ -127,9 +120,7 @@ impl SegmentWriter {
             attributes: item.attributes,
         };
         open.entries.take_if(|entries| !entries.push(entry));
-        if open.buffer.len() >= BUFFER_BYTES {
-            open.write(files)?;
-        }
+        open.append(files, item, bytes)?;
         Ok(Location {
             segment: open.key.1,
             offset,
@@ -281,18 +272,46 @@ impl OpenSegment {
         Ok(())
     }
 
+    /// Appends an item of `bytes` bytes. If a write fails, the item stays in the buffer.
+    fn append(&mut self, files: &OpenFiles, item: &Item<'_>, bytes: u64) -> Result<()> {
+        let (id, attributes, synced) = (item.id, item.attributes, offset_u32(self.synced));
+        if bytes < BUFFER_BYTES as u64 {
+            format::encode_item(&mut self.buffer, id, attributes, item.parts, synced);
+            if self.buffer.len() >= BUFFER_BYTES {
+                self.write(files)?;
+            }
+            return Ok(());
+        }
+        let (header, padding) = format::encode_around_item(id, attributes, item.parts, synced);
+        let mut frame = vec![header.as_slice()];
+        frame.extend_from_slice(item.parts);
+        frame.push(padding);
+        let written = self.write_with(files, &frame);
+        if written.is_err() {
+            self.buffer.extend_from_slice(&frame.concat());
+        }
+        written
+    }
+
     fn write(&mut self, files: &OpenFiles) -> Result<()> {
         if self.buffer.is_empty() {
             return Ok(());
         }
+        self.write_with(files, &[])
+    }
+
+    /// Writes the buffer, followed by `more`.
+    fn write_with(&mut self, files: &OpenFiles, more: &[&[u8]]) -> Result<()> {
         let path = files.path(self.key);
         let file = match &self.file {
             Some(file) => file,
             None => self.file.insert(files.get(self.key).during("open", &path)?),
         };
-        let mut parts = [IoSlice::new(&self.buffer)];
+        let mut parts = vec![IoSlice::new(&self.buffer)];
+        parts.extend(more.iter().copied().map(IoSlice::new));
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
         write_all_at(&**file, &mut parts, self.written).during("write", &path)?;
-        self.written += self.buffer.len() as u64;
+        self.written += bytes as u64;
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES);
         Ok(())

@@ -535,3 +535,32 @@ fn a_kept_index_is_not_used_for_a_store_that_holds_anything_else() {
         assert_eq!(storage.segments().recover_verified(store), None, "{store}");
     }
 }
+
+#[test]
+fn large_items_with_any_padding_are_read_and_found_between_small_ones() {
+    let options = Options {
+        segment_bytes: 16 << 20,
+        ..options()
+    };
+    let disk = Arc::new(SimulatedDisk::default());
+    let (storage, _) = Storage::open_on(disk, Path::new("/data"), options).unwrap();
+    let segments = storage.segments();
+    let sizes = (0..8).flat_map(|extra| [20, (256 << 10) + extra, (1 << 20) + extra]);
+    let bodies =
+        Vec::from_iter(sizes.map(|size: u32| Vec::from_iter((0..size).map(|at| at as u8))));
+    let mut moved = Vec::new();
+    for (id, body) in (1..).zip(&bodies) {
+        let parts: [&[u8]; 3] = [&body[..5], &[], &body[5..]];
+        let item = Item {
+            id,
+            attributes: id * 3,
+            parts: &parts,
+        };
+        moved.push((id, segments.append(STORE, &[item]).unwrap()[0]));
+    }
+    segments.sync(&[STORE]).unwrap();
+    for ((id, location), body) in moved.iter().zip(&bodies) {
+        assert!(segments.read(STORE, location).unwrap() == *body, "{id}");
+    }
+    assert_eq!(found(segments, STORE), expected(&moved));
+}
