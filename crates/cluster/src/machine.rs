@@ -137,10 +137,10 @@ pub trait StateMachine: Send + Sync + 'static {
         payload
     }
 
-    /// Returns the entry that the leader of `term` appends for a batch with an id, unless that is the
+    /// Returns the entry that the leader of `term` appends for a batch with an id, which may be the
     /// batch itself. Its id and its checksum must stay valid. This must not propose.
-    fn stamp(&self, _payload: &[u8], _term: u64) -> Option<Bytes> {
-        None
+    fn stamp(&self, payload: Bytes, _term: u64) -> Bytes {
+        payload
     }
 
     /// Returns the id of a batch, if it has one.

@@ -49,7 +49,7 @@ use std::ops::Range;
 use amqp::Properties;
 use broker_core::queue::{EntryId, KeyDecisions};
 use broker_core::{Timestamp, dead_letter};
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{NodeId, RequestId};
 
 use super::delivery_intent::DeliveryIntent;
@@ -507,12 +507,20 @@ fn stamp_of(batch: &[u8]) -> Option<[u64; 3]> {
     Some([(); 3].map(|()| end.get_u64_le()))
 }
 
-/// Returns a copy of the batch with the stamp of the leader of `term`, unless that leader has built it.
-pub(crate) fn stamp(batch: &[u8], term: u64, now: Timestamp) -> Option<Bytes> {
-    let [built_at, ..] = stamp_of(batch).filter(|[_, own, _]| *own != term)?;
-    let mut stamped = batch.to_vec();
-    let (rest, checksum) = stamped.split_last_chunk_mut::<4>()?;
-    let end = rest.last_chunk_mut::<{ STAMP_BYTES + TRAILER_BYTES - 4 }>()?;
+/// Gives the batch the stamp of the leader of `term`. It is copied only if its buffer is shared.
+///
+/// # Errors
+/// Returns the unchanged batch if that leader has built it, or if its version has no stamp.
+pub(crate) fn stamp(batch: Bytes, term: u64, now: Timestamp) -> Result<Bytes, Bytes> {
+    let Some([built_at, ..]) = stamp_of(&batch).filter(|[_, stamped_in, _]| *stamped_in != term)
+    else {
+        return Err(batch);
+    };
+    let stamp_at = batch.len() - STAMP_BYTES - TRAILER_BYTES;
+    let mut stamped = BytesMut::from(batch);
+    let (end, checksum) = stamped[stamp_at..]
+        .split_last_chunk_mut::<4>()
+        .expect("a trailer ends with a checksum");
     let before = storage::crc32c(end);
     let mut fields = &mut end[8..];
     fields.put_u64_le(term);
@@ -520,7 +528,7 @@ pub(crate) fn stamp(batch: &[u8], term: u64, now: Timestamp) -> Option<Bytes> {
     // A CRC is linear, so the builder's is corrected for these bytes and still covers all others.
     let corrected = u32::from_le_bytes(*checksum) ^ before ^ storage::crc32c(end);
     *checksum = corrected.to_le_bytes();
-    Some(stamped.into())
+    Ok(stamped.freeze())
 }
 
 fn has_stamp(version: u8) -> bool {
@@ -1423,16 +1431,24 @@ mod tests {
                 ),
                 ref other => panic!("{other:?}"),
             };
-        assert_eq!(stamp(&built, 3, Timestamp(50_000)), None);
+        assert_eq!(
+            stamp(built.clone(), 3, Timestamp(50_000)),
+            Err(built.clone())
+        );
         assert_eq!(read(&built), (900, 1_900, 1, Some(request)));
 
-        let stamped = stamp(&built, 4, Timestamp(400)).unwrap();
+        let stamped = stamp(built.clone(), 4, Timestamp(400)).unwrap();
+        assert_eq!(read(&built), (900, 1_900, 1, Some(request)));
+        let received = Bytes::from([&b"header"[..], &built[..]].concat()).slice(6..);
+        let address = received.as_ptr();
+        let in_place = stamp(received, 4, Timestamp(400)).unwrap();
+        assert_eq!((in_place.as_ptr(), &in_place), (address, &stamped));
         assert_eq!(read(&stamped), (300, 1_300, 0, None));
         assert_eq!(request_id(&stamped), Some(id));
         assert_eq!(checksum(&stamped), Some(storage::crc32c(&stamped)));
         let mut damaged = built.to_vec();
         damaged[3] ^= 1;
-        let stamped = stamp(&damaged, 4, Timestamp(400)).unwrap();
+        let stamped = stamp(damaged.into(), 4, Timestamp(400)).unwrap();
         assert_ne!(checksum(&stamped), Some(storage::crc32c(&stamped)));
     }
 

@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn rules_survive_a_stamp_and_the_removal_of_a_queue() {
         let built = batch::with_request_id(with_rules().into(), ID, 0, Timestamp(5));
-        let stamped = batch::stamp(&built, 6, Timestamp(5)).unwrap();
+        let stamped = batch::stamp(built, 6, Timestamp(5)).unwrap();
         assert_eq!((stamped[0], batch::request_id(&stamped)), (0x86, Some(ID)));
         for bytes in [with_rules(), stamped.to_vec()] {
             assert!(has_original_commands(&bytes));

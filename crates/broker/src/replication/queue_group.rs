@@ -312,9 +312,11 @@ impl StateMachine for ReplicatedGroup {
         batch::with_request_id(payload, id, term, clock::now())
     }
 
-    fn stamp(&self, payload: &[u8], term: u64) -> Option<Bytes> {
-        let stamped = batch::stamp(payload, term, clock::now())?;
-        Some(self.with_current_rules(&stamped).unwrap_or(stamped))
+    fn stamp(&self, payload: Bytes, term: u64) -> Bytes {
+        match batch::stamp(payload, term, clock::now()) {
+            Ok(stamped) => self.with_current_rules(&stamped).unwrap_or(stamped),
+            Err(unchanged) => unchanged,
+        }
     }
 
     fn checksum(payload: &[u8]) -> Option<u32> {

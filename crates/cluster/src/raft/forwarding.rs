@@ -249,7 +249,7 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Proposes another node's batch, or replies that this node is not the leader.
-    pub(super) fn propose_for(&self, from: NodeId, frame: &Frame) {
+    pub(super) fn propose_for(&self, from: NodeId, frame: Frame) {
         if frame.kind == LinkFrameKind::Request {
             return self.on_request(from, frame);
         }

@@ -59,9 +59,8 @@ impl<M: SnapshotMachine> GroupState<M> {
         }
         for (&sequence, OpenRequest { batch, .. }) in open.all.range(open.due()) {
             if leader == me {
-                if let Some(outcome) = self.admit(me, (term, first_open), &batch.payload, || {
-                    batch.payload.clone()
-                }) && let Some(this) = self.this.upgrade()
+                if let Some(outcome) = self.admit(me, (term, first_open), batch.payload.clone())
+                    && let Some(this) = self.this.upgrade()
                 {
                     // The proposer may hold its locks.
                     self.replica
@@ -142,17 +141,20 @@ impl<M: SnapshotMachine> GroupState<M> {
     }
 
     /// Handles another node's request, as its leader.
-    pub(super) fn on_request(&self, from: NodeId, frame: &Frame) {
-        let mut batch = &frame.body[..];
+    pub(super) fn on_request(&self, from: NodeId, frame: Frame) {
+        let (number, mut batch) = (frame.number, &frame.body[..]);
         let outcome = match (batch.try_get_u64_le(), batch.try_get_u64_le()) {
             _ if self.has_arrived_damaged(from, batch) => Some(ProposalOutcome::NotLeader),
             (Ok(term), Ok(first_open)) => {
-                self.admit(from, (term, first_open), batch, || frame.keep(batch))
+                let batch = frame.keep(batch);
+                // A batch is stamped in place only if nothing else refers to its buffer.
+                drop(frame);
+                self.admit(from, (term, first_open), batch)
             }
             _ => Some(ProposalOutcome::Refused),
         };
         if let Some(outcome) = outcome {
-            self.send_outcome(from, frame.number, &outcome);
+            self.send_outcome(from, number, &outcome);
         }
     }
 
@@ -161,15 +163,14 @@ impl<M: SnapshotMachine> GroupState<M> {
         &self,
         from: NodeId,
         (term, first_open): (u64, u64),
-        batch: &[u8],
-        keep: impl FnOnce() -> Bytes,
+        batch: Bytes,
     ) -> Option<ProposalOutcome> {
         let log = &self.replica.log;
-        if let Err(error) = validation::check_size(batch, log.disk().record_bytes_max()) {
+        if let Err(error) = validation::check_size(&batch, log.disk().record_bytes_max()) {
             validation::log_invalid(self.replica.stream, from, error);
             return Some(ProposalOutcome::Refused);
         }
-        let Some(id) = M::request_id(batch).filter(|id| id.node == from) else {
+        let Some(id) = M::request_id(&batch).filter(|id| id.node == from) else {
             return Some(ProposalOutcome::Refused);
         };
         // No request counts as applied while this is held.
@@ -186,7 +187,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             Decision::Append => {
                 let pending = PendingProposal::new(self.this.clone(), Proposer::Request(id));
                 let command = Command {
-                    payload: self.machine.stamp(batch, term).unwrap_or_else(keep),
+                    payload: self.machine.stamp(batch, term),
                     proposal: Some(Arc::new(pending)),
                 };
                 self.send_to_raft(ProposerRequest::Propose(term, command));

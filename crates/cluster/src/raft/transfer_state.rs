@@ -35,17 +35,12 @@ impl TransferState {
     }
 
     /// Proposes a batch that another node forwarded, or defers it until the transfer ends.
-    pub(super) fn propose_or_defer(
-        &self,
-        from: NodeId,
-        frame: Frame,
-        propose: impl FnOnce(&Frame),
-    ) {
+    pub(super) fn propose_or_defer(&self, from: NodeId, frame: Frame, propose: impl FnOnce(Frame)) {
         let mut deferred = self.deferred.lock();
         if self.is_in_progress() {
             deferred.push((from, frame));
         } else {
-            propose(&frame);
+            propose(frame);
         }
     }
 
@@ -56,11 +51,11 @@ impl TransferState {
 
     /// Ends the transfer and proposes the deferred batches, under one lock so that they keep their
     /// order.
-    pub(super) fn end(&self, propose: impl Fn(NodeId, &Frame)) {
+    pub(super) fn end(&self, propose: impl Fn(NodeId, Frame)) {
         let mut deferred = self.deferred.lock();
         self.in_progress.store(false, Ordering::Release);
         for (from, frame) in deferred.drain(..) {
-            propose(from, &frame);
+            propose(from, frame);
         }
     }
 
