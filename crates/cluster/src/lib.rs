@@ -38,9 +38,9 @@ pub use group::{
 pub use links::checksum::{PREFIX_BYTES, frame_prefix};
 pub use links::{
     ADDRESS_BYTES_MAX, CallIds, IdentityError, LinkError, LinkSecurity, LinkStream, Links, Network,
-    NetworkFuture, NodeIdentity, PeerStatus, Secret, Securing, Service, SessionEnd, Starts,
-    StoreIdentity, StoredIdentity, StoredStarts, TcpNetwork, TcpOptions, TcpTransport, TickGrid,
-    Transport, UniqueId, Unreachable,
+    NetworkFuture, NodeIdentity, PIECE_BYTES, PeerStatus, Secret, Securing, Service, SessionEnd,
+    Starts, StoreIdentity, StoredIdentity, StoredStarts, TcpNetwork, TcpOptions, TcpTransport,
+    TickGrid, Transport, UniqueId, Unreachable,
 };
 pub use machine::{
     Abandoned, CommittedEntry, FatalError, RequestId, Scratch, SnapshotMachine, StateMachine,

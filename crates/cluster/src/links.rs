@@ -47,6 +47,7 @@ pub use self::handshake::Secret;
 pub use self::identity::{IdentityError, NodeIdentity, StoreIdentity, StoredIdentity, UniqueId};
 pub use self::network::{Network, NetworkFuture, TcpNetwork};
 pub use self::security::{LinkSecurity, LinkStream, Securing};
+pub use self::send_queue::PIECE_BYTES;
 pub use self::session::SessionEnd;
 pub use self::starts::{Starts, StoredStarts};
 pub use self::tcp::{TcpOptions, TcpTransport};

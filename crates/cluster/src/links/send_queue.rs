@@ -14,7 +14,9 @@ use storage::LogStreamId;
 use super::frame::Frame;
 
 /// The size of a piece, and about the size of one write. An urgent frame waits for one write.
-pub(super) const PIECE_BYTES: usize = 128 << 10;
+///
+/// A larger frame is written in pieces, and its receiver collects those in a buffer of their own.
+pub const PIECE_BYTES: usize = 128 << 10;
 /// The limit on the unsent bytes in a link's socket, which an urgent frame cannot overtake.
 pub(super) const SOCKET_UNSENT_BYTES_MAX: u32 = 256 << 10;
 /// Set in the length prefix of a piece that is not the last of its frame.

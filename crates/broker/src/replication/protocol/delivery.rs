@@ -7,6 +7,7 @@
 //! its buffer, its number and its checksum.
 
 use bytes::Bytes;
+use cluster::PIECE_BYTES;
 use serde::Serialize;
 
 use super::{VERSION, key, validate};
@@ -17,7 +18,8 @@ const PREFIX: [u8; 2] = [VERSION, 7];
 /// At least the size of everything but the message's own bytes.
 const OVERHEAD_BYTES: usize = 48;
 /// A body of this size is left to the general decoder. An outbox keeps a large body by
-/// reference, which would keep the link's whole read buffer alive.
+/// reference, which would keep the link's whole read buffer alive. A body of more than
+/// [`PIECE_BYTES`] does not lie in that buffer, and is borrowed too.
 const BORROWED_BYTES_MAX: usize = 8 << 10;
 /// The size limit of a run. The link would split a much larger one, and copy it again.
 const RUN_BYTES_MAX: usize = 64 << 10;
@@ -65,8 +67,8 @@ impl<'a> Delivery<'a> {
         run.count().max(1)
     }
 
-    /// Reads a small and valid delivery from the start of `bytes`, which is a part of `owner`. Also
-    /// returns the bytes after it.
+    /// Reads a valid delivery whose body may be borrowed from the start of `bytes`, which is a part
+    /// of `owner`. Also returns the bytes after it.
     pub(in crate::replication) fn read(
         owner: &'a Bytes,
         bytes: &'a [u8],
@@ -86,8 +88,8 @@ impl<'a> Delivery<'a> {
             redelivered,
             message,
         };
-        (delivery.is_small() && validate::is_valid_delivery(entry, &message))
-            .then_some((delivery, rest))
+        let may_borrow = delivery.is_small() || message.body.len() > PIECE_BYTES;
+        (may_borrow && validate::is_valid_delivery(entry, &message)).then_some((delivery, rest))
     }
 }
 
@@ -156,7 +158,13 @@ mod tests {
 
     #[test]
     fn a_delivery_has_the_general_encoding() {
-        for (key, body_bytes) in [(&b"orders.eu"[..], 0), (&[0xFF; 255], 300), (b"", 20_000)] {
+        for (key, body_bytes, is_borrowed) in [
+            (&b"orders.eu"[..], 0, true),
+            (&[0xFF; 255], 300, true),
+            (b"", BORROWED_BYTES_MAX, false),
+            (b"", PIECE_BYTES, false),
+            (b"", PIECE_BYTES + 1, true),
+        ] {
             let body = Bytes::from(vec![7; body_bytes]);
             let delivery = delivery_of(key, &body);
             let mut bytes = Vec::new();
@@ -166,8 +174,7 @@ mod tests {
 
             let bytes = Bytes::from(bytes);
             let read = Delivery::read(&bytes, &bytes).map(|(read, _)| general_encoding(&read));
-            let is_small = body_bytes < BORROWED_BYTES_MAX;
-            assert_eq!(read.as_deref(), is_small.then_some(&bytes[..]));
+            assert_eq!(read.as_deref(), is_borrowed.then_some(&bytes[..]));
         }
     }
 }
