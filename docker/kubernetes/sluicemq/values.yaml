@@ -105,12 +105,14 @@ service:
     metrics: 15692
     # Links between nodes.
     dist: 25672
-  # Whether the Service has the ports amqp, amqpTls, manager, managerTls and metrics.
+  # Whether the Service has the ports amqp, amqpTls, manager and managerTls.
   portEnabled: true
   tlsPortEnabled: true
   managerPortEnabled: true
   managerTlsPortEnabled: true
-  metricsPortEnabled: true
+  # Whether it has the metrics port, which needs no login. If this is null, only the type ClusterIP
+  # has it. Otherwise the port moves to the internal Service.
+  metricsPortEnabled: null
   # The networks that may use a Service of type LoadBalancer, such as [10.0.0.0/8]. Empty allows all.
   loadBalancerSourceRanges: []
   annotations: {}

@@ -76,7 +76,7 @@ WARNING: metrics.prometheusRule has no effect; it needs metrics.serviceMonitor.e
 {{/* Those lines, and one for each value that gives less protection or availability than it suggests. */}}
 {{- define "sluicemq.warnings" -}}
 {{- include "sluicemq.ignoredValues" . -}}
-{{- if and (has .Values.service.type (list "LoadBalancer" "NodePort")) (include "sluicemq.publishes" (list . "metrics")) }}
+{{- if and (include "sluicemq.isExternal" .) (include "sluicemq.publishes" (list . "metrics")) }}
 WARNING: the {{ .Values.service.type }} Service publishes the metrics port, which needs no login; set service.metricsPortEnabled to false.
 {{- end -}}
 {{- if eq (int .Values.replicaCount) 2 }}
