@@ -57,13 +57,15 @@ impl ConfEntry {
     }
 }
 
-/// Returns whether a key matches a pattern, in which `*` is one part and a final `**` one or more.
+/// Returns whether a key matches a pattern, in which `*` is one part or the rest of one, and a final
+/// `**` one or more parts.
 pub(super) fn key_matches(pattern: &str, segments: &[String]) -> bool {
     let mut segments = segments.iter();
     for wanted in pattern.split('.') {
-        match segments.next() {
-            Some(_) if wanted == "**" => return true,
-            Some(segment) if wanted == "*" || wanted == segment.as_str() => {}
+        match (segments.next(), wanted.strip_suffix('*')) {
+            (Some(_), _) if wanted == "**" => return true,
+            (Some(segment), Some(start)) if segment.starts_with(start) => {}
+            (Some(segment), None) if wanted == segment.as_str() => {}
             _ => return false,
         }
     }

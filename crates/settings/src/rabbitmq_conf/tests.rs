@@ -458,6 +458,13 @@ fn an_unread_key_of_a_back_end_is_an_error_if_that_back_end_is_used() {
         (oauth2, "auth_oauth2.algorithm.1", "ES256"),
         (oauth2, "auth_oauth2.verify_audience", "true"),
         (oauth2, "auth_oauth2.https.depth", "1"),
+        (oauth2, "management.oauth_disable_basic_auht", "true"),
+        (oauth2, "management.oauth.enabled", "true"),
+        (
+            oauth2,
+            "management.oauth_resource_servers.a.disabld",
+            "true",
+        ),
         (http, "auth_http.topic_paht", "http://localhost/t"),
     ] {
         let line = format!("{name} = {value}");

@@ -83,7 +83,7 @@ pub(super) const UNKNOWN: Table = &[
         Rule::Unprotected("", LDAP, UNKNOWN_TO_BACKEND),
     ),
     (
-        "auth_oauth2.**",
+        "auth_oauth2.** management.oauth* management.oauth*.**",
         Rule::Unprotected("", OAUTH2, UNKNOWN_TO_BACKEND),
     ),
 ];
