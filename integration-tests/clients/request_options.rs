@@ -1,4 +1,4 @@
-//! No option of a request that changes something is ignored, except on RabbitMQ's routes.
+//! No option of a request that changes something is ignored, except unknown ones on RabbitMQ's routes.
 
 use std::collections::BTreeSet;
 
@@ -198,6 +198,49 @@ fn a_loss_needs_consent_in_any_spelling() {
         body["accept_loss"] = json!("yes");
         http.put(&path, &body);
         broker.channel().expect_ready("q", 1);
+    });
+}
+
+#[test]
+fn the_routes_of_rabbitmq_refuse_a_dry_run() {
+    own_broker(|| {
+        let broker = broker_with_messages();
+        let (http, before) = (broker.http(), state(&broker));
+        let policy = json!({"pattern": "^q$", "definition": {"max-length": 1}});
+        let message = json!({
+            "properties": {}, "routing_key": "q", "payload": "d", "payload_encoding": "string",
+        });
+        let get = json!({"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"});
+        let cases = [
+            ("DELETE", "queues/%2F/q", json!({})),
+            ("DELETE", "queues/%2F/q/contents", json!({})),
+            ("POST", "queues/%2F/q/get", get),
+            ("PUT", "vhosts/new", json!({})),
+            ("PUT", "policies/%2F/p", policy),
+            ("DELETE", "policies/%2F/p", json!({})),
+            ("POST", "exchanges/%2F/amq.default/publish", message),
+            ("POST", "definitions", json!({"vhosts": [{"name": "new"}]})),
+        ];
+        for (verb, path, body) in &cases {
+            let path = format!("/api/{path}");
+            let request = (*verb, path.as_str(), body);
+            for answer in spellings(
+                &http,
+                request,
+                "dry_run",
+                &["true", "1", ""],
+                &[json!(true)],
+            ) {
+                assert!(
+                    answer.status == 400 && answer.text.contains("has no dry run"),
+                    "{verb} {path}: {answer:?}"
+                );
+            }
+        }
+        assert_eq!(state(&broker), before);
+        let body = json!({"dry_run": false});
+        http.ok("DELETE", &format!("{QUEUE}?dry_run=false"), Some(&body));
+        assert_eq!(http.status(QUEUE), 404);
     });
 }
 

@@ -41,12 +41,16 @@ const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 /// twice.
 const DISCARDED_BYTES_MAX: u64 = 64 << 10;
 
+/// Refuses a body for its content.
+type BodyCheck = fn(&[u8]) -> Result<()>;
+
 /// A request's body, not read yet.
 #[derive(Clone)]
 pub(crate) struct RequestBody {
     unread: Arc<Mutex<Option<Body>>>,
     memory: Reservation,
     request_bytes_max: usize,
+    check: Option<BodyCheck>,
 }
 
 impl FromRequestParts<Api> for RequestBody {
@@ -107,7 +111,16 @@ impl RequestBody {
             )));
         }
         self.memory.resize(needed).await?;
+        if let Some(check) = self.check {
+            check(&bytes)?;
+        }
         Ok(bytes)
+    }
+
+    /// Makes [`read`](Self::read) fail if `check` does.
+    pub(crate) fn with_check(mut self, check: BodyCheck) -> Self {
+        self.check = Some(check);
+        self
     }
 
     /// Returns what [`read`](Self::read) has taken, so that the handler can read it too.
@@ -139,6 +152,7 @@ pub(crate) async fn enforce_budget(
         unread: Arc::clone(&unread),
         memory: memory.clone(),
         request_bytes_max: api.memory().request_bytes_max(),
+        check: None,
     });
     let response = next.run(Request::from_parts(parts, Body::empty())).await;
     let unread = unread.lock().take();

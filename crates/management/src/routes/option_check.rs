@@ -1,6 +1,7 @@
 //! The middleware that enforces `option_table`, after the access check and before the handler.
 
 use axum::extract::{FromRequestParts, Request, State};
+use axum::http::Method;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -40,16 +41,26 @@ async fn admit(api: &Api, path: &str, parts: &mut Parts) -> Result<()> {
         let why = format!("the route {method} {path} has no entry in the option table");
         return Err(ApiError::Internal(why));
     };
-    if !options.is_strict && options.flags.is_empty() {
+    if !options.is_change {
         return Ok(());
     }
     let query = ListQuery::from_request_parts(parts, api).await?;
-    let flags = if options.consent == ConsentRule::OnRequest {
-        read_flags(&options, query.pairs(), &[])?
+    let mut body = RequestBody::from_request_parts(parts, api).await?;
+    if !options.flags.contains(&DRY_RUN) {
+        refuse_dry_run_in_query(query.pairs())?;
+        body = body.with_check(refuse_dry_run_in_body);
+    }
+    let flags = if options.has_handler_limit && parts.method != Method::DELETE {
+        let flags = read_flags(&options, query.pairs(), &[])?;
+        parts.extensions.insert(body);
+        flags
     } else {
-        let body = RequestBody::from_request_parts(parts, api).await?;
         let bytes = body.clone().read(options.body_bytes_max).await?;
-        let flags = read_flags(&options, query.pairs(), &bytes)?;
+        let with_options: &[u8] = match options.consent {
+            ConsentRule::OnRequest => &[],
+            ConsentRule::NoPreview | ConsentRule::Required => &bytes,
+        };
+        let flags = read_flags(&options, query.pairs(), with_options)?;
         body.put_back(bytes);
         flags
     };
@@ -58,6 +69,28 @@ async fn admit(api: &Api, path: &str, parts: &mut Parts) -> Result<()> {
     }
     parts.extensions.insert(flags);
     Ok(())
+}
+
+fn refuse_dry_run_in_query(query: &[(String, String)]) -> Result<()> {
+    let mut mentions = query.iter().filter(|(name, _)| name == DRY_RUN.name);
+    mentions.try_for_each(|(_, text)| refuse_dry_run(boolean_of_text(text)))
+}
+
+fn refuse_dry_run_in_body(body: &[u8]) -> Result<()> {
+    let fields = top_level_fields(body, &|name: &str| name == DRY_RUN.name).unwrap_or_default();
+    let mut mentions = fields.iter().filter(|(name, _)| name == DRY_RUN.name);
+    mentions.try_for_each(|(_, value)| refuse_dry_run(boolean_of_json(value)))
+}
+
+/// Judges the value of `dry_run` on a route that has no dry run. `None` is not a boolean, and may
+/// mean true.
+fn refuse_dry_run(value: Option<bool>) -> Result<()> {
+    match value {
+        Some(false) => Ok(()),
+        Some(true) | None => Err(refusal(
+            "this request has no dry run; remove 'dry_run' to make the change",
+        )),
+    }
 }
 
 /// Checks the names in the query and in the body, and returns the flags that they set.

@@ -2,11 +2,13 @@
 //! and refuses every request to a route that has no entry.
 
 use crate::http::flags::{ACCEPT_LOSS, DRY_RUN, Flag, SKIP_UNREACHABLE};
-use crate::http::raw_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX};
+use crate::http::raw_body::{DEFAULT_BYTES_MAX, LARGE_BYTES_MAX, LOGIN_BYTES_MAX};
 
 /// What a request may have in its query and at the top level of its body.
 #[derive(Clone, Copy)]
 pub(super) struct Options {
+    /// Whether the route changes something. If it does and lacks the flag, it refuses a dry run.
+    pub(super) is_change: bool,
     /// Whether anything but `flags` and `fields` is refused.
     pub(super) is_strict: bool,
     pub(super) flags: &'static [Flag],
@@ -14,6 +16,9 @@ pub(super) struct Options {
     pub(super) fields: &'static [&'static str],
     /// The limit of a body that the check reads.
     pub(super) body_bytes_max: usize,
+    /// Whether the handler of a `PUT` or `POST` chooses the limit of the body, which is then checked
+    /// only when the handler reads it.
+    pub(super) has_handler_limit: bool,
     pub(super) consent: ConsentRule,
 }
 
@@ -41,10 +46,12 @@ pub(super) fn options_of(path: &str, method: &str) -> Option<Options> {
 /// Returns the options of a route that changes something and that RabbitMQ does not have.
 const fn strict(flags: &'static [Flag], fields: &'static [&'static str]) -> Options {
     Options {
+        is_change: true,
         is_strict: true,
         flags,
         fields,
         body_bytes_max: DEFAULT_BYTES_MAX,
+        has_handler_limit: false,
         consent: ConsentRule::NoPreview,
     }
 }
@@ -64,14 +71,27 @@ const RABBITMQ: Options = Options {
     is_strict: false,
     ..NONE
 };
+/// For a route that RabbitMQ has, and whose body may be large.
+const RABBITMQ_LARGE: Options = Options {
+    has_handler_limit: true,
+    ..RABBITMQ
+};
 /// For a route that RabbitMQ has, and whose change may lose messages.
 const RABBITMQ_LOSSY: Options = Options {
     flags: &[ACCEPT_LOSS],
     consent: ConsentRule::OnRequest,
-    ..RABBITMQ
+    ..RABBITMQ_LARGE
 };
 /// For a preview, a test or a step of a login, where an ignored option does no harm.
-const CHANGES_NOTHING: Options = RABBITMQ;
+const CHANGES_NOTHING: Options = Options {
+    is_change: false,
+    ..RABBITMQ
+};
+const LOGIN: Options = Options {
+    body_bytes_max: LOGIN_BYTES_MAX,
+    has_handler_limit: true,
+    ..RABBITMQ
+};
 
 /// The flags of a change that returns its plan.
 const PLANNED: &[Flag] = &[DRY_RUN, ACCEPT_LOSS];
@@ -107,7 +127,7 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/auth/attempts/{node}", "DELETE", RABBITMQ),
     ("/auth/attempts/{node}/source", "DELETE", RABBITMQ),
     ("/auth/cache", "DELETE", NONE),
-    ("/auth/hash_password", "POST", RABBITMQ),
+    ("/auth/hash_password", "POST", CHANGES_NOTHING),
     ("/auth/test", "POST", CHANGES_NOTHING),
     ("/backup", "POST", strict(&[SKIP_UNREACHABLE], &[])),
     ("/bindings/{vhost}/e/{source}/{kind}/{destination}", "POST", RABBITMQ),
@@ -124,14 +144,14 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/definitions/{vhost}", "POST", RABBITMQ_LOSSY),
     ("/exchanges/{vhost}/{exchange}", "PUT DELETE", RABBITMQ),
     ("/exchanges/{vhost}/{exchange}/delayed/discard", "POST", DISCARD),
-    ("/exchanges/{vhost}/{exchange}/publish", "POST", RABBITMQ),
+    ("/exchanges/{vhost}/{exchange}/publish", "POST", RABBITMQ_LARGE),
     ("/exchanges/{vhost}/{exchange}/route", "POST", CHANGES_NOTHING),
     ("/feature-flags/{flag}/enable", "PUT", RABBITMQ),
     ("/federation-links/vhost/{vhost}/{id}/{node}/restart", "DELETE", RABBITMQ),
-    ("/global-parameters/{name}", "PUT DELETE", RABBITMQ),
+    ("/global-parameters/{name}", "PUT DELETE", RABBITMQ_LARGE),
     ("/import-plan", "POST", CHANGES_NOTHING),
     ("/import-plan/{vhost}", "POST", CHANGES_NOTHING),
-    ("/login", "POST DELETE", RABBITMQ),
+    ("/login", "POST DELETE", LOGIN),
     ("/login/oauth2/authorize", "POST", CHANGES_NOTHING),
     ("/login/oauth2/logout", "POST", CHANGES_NOTHING),
     ("/login/oauth2/refresh", "POST", CHANGES_NOTHING),
@@ -140,7 +160,7 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/nodes/{node}/alarm-limits", "PUT", ALARM_LIMITS),
     ("/operator-policies/{vhost}/{policy}", "PUT DELETE", RABBITMQ_LOSSY),
     ("/operator-policies/{vhost}/{policy}/plan", "POST", CHANGES_NOTHING),
-    ("/parameters/{component}/{vhost}/{name}", "PUT DELETE", RABBITMQ),
+    ("/parameters/{component}/{vhost}/{name}", "PUT DELETE", RABBITMQ_LARGE),
     ("/permissions/{vhost}/{user}", "PUT DELETE", RABBITMQ),
     ("/policies/{vhost}/{policy}", "PUT DELETE", RABBITMQ_LOSSY),
     ("/policies/{vhost}/{policy}/plan", "POST", CHANGES_NOTHING),
@@ -180,7 +200,7 @@ const TABLE: &[(&str, &str, Options)] = &[
     ("/topic-permissions/{vhost}/{user}", "PUT DELETE", RABBITMQ),
     ("/topic-permissions/{vhost}/{user}/{exchange}", "PUT DELETE", RABBITMQ),
     ("/user-limits/{user}/{limit}", "PUT DELETE", RABBITMQ),
-    ("/users/bulk-delete", "POST", RABBITMQ),
+    ("/users/bulk-delete", "POST", RABBITMQ_LARGE),
     ("/users/{user}", "PUT DELETE", RABBITMQ),
     ("/vhost-limits/{vhost}/{limit}", "PUT DELETE", RABBITMQ),
     ("/vhosts/{vhost}", "PUT DELETE", RABBITMQ),
