@@ -1,5 +1,7 @@
 //! Routes for connections and channels. Lists combine the clients of all nodes.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
@@ -81,9 +83,9 @@ pub(super) fn paths() -> RouteTable {
 /// The reason given to a user who requests another user's connections.
 const NOT_OWNER_REASON: &str = "User not authorised to access object";
 
-/// How long a connection must be open before it is listed. Scripts wait for a client's connection
-/// to appear, and then assume that the client has finished its setup, such as redeclaring its
-/// topology.
+/// A list waits until its connections have been open for this long. Scripts wait for a client's
+/// connection to appear, and then assume that the client has finished its setup, such as redeclaring
+/// its topology.
 // rabbitmq: a connection is listed with its first statistics, after up to five seconds
 const LISTED_AFTER_MS: u64 = 250;
 
@@ -91,6 +93,25 @@ const LISTED_AFTER_MS: u64 = 250;
 fn local_views(api: &Api, clients: &ClientFilter) -> Vec<ConnectionView> {
     let mut views = api.broker().connections();
     views.retain(|view| clients.matches(view));
+    views
+}
+
+/// Like [`local_views`], once the newest of the connections that are open now has reached
+/// [`LISTED_AFTER_MS`]. Those that open during the wait are left to the next list.
+async fn settled_views(api: &Api, clients: &ClientFilter) -> Vec<ConnectionView> {
+    let views = local_views(api, clients);
+    let newest_ms = views.iter().map(ConnectionView::connected_at_ms).max();
+    let Some(newest_ms) = newest_ms else {
+        return views;
+    };
+    let wait_ms = LISTED_AFTER_MS.saturating_sub(now_ms().saturating_sub(newest_ms));
+    if wait_ms == 0 {
+        return views;
+    }
+    drop(views);
+    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+    let mut views = local_views(api, clients);
+    views.retain(|view| view.connected_at_ms() <= newest_ms);
     views
 }
 
@@ -207,11 +228,10 @@ async fn visible_clients(
 ) -> Result<VisibleClients> {
     let clients = &caller.visible_clients();
     check_remote_samples(api, kind, clients, query).await?;
+    let local = settled_views(api, clients).await;
     let replies = remote_clients(api, kind, clients, query).await;
-    let (mut local_rows, now_ms) = (local_views(api, clients), now_ms());
-    local_rows.retain(|view| now_ms.saturating_sub(view.connected_at_ms()) >= LISTED_AFTER_MS);
     Ok(VisibleClients {
-        local: local_rows,
+        local,
         remote: replies.partial_rows(),
     })
 }

@@ -50,6 +50,27 @@ async fn a_connection_is_listed_by_its_ends_and_closed_with_a_reason() {
 }
 
 #[tokio::test]
+async fn a_list_has_every_client_that_was_open_before_the_request() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.get_json("/api/whoami").await;
+    let paths = [
+        "/api/connections",
+        "/api/channels",
+        "/api/vhosts/%2F/connections",
+        "/api/vhosts/%2F/channels",
+    ];
+    let mut open = Vec::new();
+    for (port, path) in (40_001..).zip(paths) {
+        let session = server.connect(port);
+        let channel = session.open_channel(1).expect("a channel");
+        open.push((channel, session));
+        let listed = admin.get_json(path).await;
+        assert_eq!(listed.as_array().map(Vec::len), Some(open.len()), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn all_connections_of_a_user_are_closed_at_once() {
     let server = TestServer::start().await;
     let (one, other) = (server.connect(40_001), server.connect(40_002));

@@ -88,7 +88,7 @@ impl Http {
         self.send("GET", path, "").await
     }
 
-    /// A list, as soon as there is anything in it: clients show up a moment after they came.
+    /// A list, as soon as there is anything in it.
     pub(crate) async fn list(&self, path: &str) -> Value {
         for _ in 0..1_000 {
             let listed = self.get_json(path).await;
