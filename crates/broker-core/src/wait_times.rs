@@ -58,6 +58,8 @@ impl AddAssign for WaitTimes {
 pub struct ArrivalTimes {
     /// Ids and times both increase.
     notes: SmallVec<(u64, Timestamp), 2>,
+    /// Messages with a lower id may have arrived later than their note says.
+    inexact_below: u64,
 }
 
 impl ArrivalTimes {
@@ -74,6 +76,7 @@ impl ArrivalTimes {
         }
         if self.notes.len() == NOTES_MAX {
             self.merge_notes(at);
+            self.mark_inexact_below(first);
         }
         self.notes.push((first.0, at));
     }
@@ -105,6 +108,22 @@ impl ArrivalTimes {
         }
     }
 
+    /// Notes that messages with a lower id may lack a note of their own arrival.
+    pub fn mark_inexact_below(&mut self, id: EntryId) {
+        self.inexact_below = self.inexact_below.max(id.0);
+    }
+
+    /// Returns a time at which this message had arrived. Unlike that of [`Self::arrival_of`], it is
+    /// never too early.
+    pub fn arrived_by(&self, id: EntryId) -> Option<Timestamp> {
+        let notes = self.notes.as_slice();
+        let (earlier, later) = notes.split_at(notes.partition_point(|note| note.0 <= id.0));
+        let exact = earlier
+            .last()
+            .filter(|note| note.0 == id.0 || id.0 >= self.inexact_below);
+        exact.or(later.first()).map(|note| note.1)
+    }
+
     /// Returns whether [`Self::clear`] would free memory.
     #[inline]
     pub fn is_allocated(&self) -> bool {
@@ -113,7 +132,7 @@ impl ArrivalTimes {
 
     /// Forgets all arrivals.
     pub fn clear(&mut self) {
-        self.notes = SmallVec::new();
+        *self = Self::default();
     }
 }
 
@@ -145,6 +164,32 @@ mod tests {
             assert!(ids.contains(&id));
             assert!(id - at.unwrap().0 <= (LAST - id) * 2 / 3, "{id} at {at:?}");
         }
+    }
+
+    #[test]
+    fn the_time_by_which_a_message_had_arrived_is_exact_until_a_merge_and_never_early() {
+        let mut times = ArrivalTimes::default();
+        assert_eq!(times.arrived_by(EntryId(1)), None);
+        for ms in 1..=1_000 {
+            times.record(EntryId(ms * 10), Timestamp(ms));
+            assert_eq!(times.arrived_by(EntryId(ms * 10 + 9)), Some(Timestamp(ms)));
+        }
+        assert_eq!(times.arrived_by(EntryId(10)), Some(Timestamp(1)));
+        for id in 10..10_010 {
+            let at = times.arrived_by(EntryId(id)).expect("a time");
+            assert!(at.0 >= id / 10, "{id} at {at:?}");
+        }
+    }
+
+    #[test]
+    fn a_message_from_a_snapshot_does_not_take_the_time_of_an_earlier_one() {
+        let mut times = ArrivalTimes::default();
+        times.record(EntryId(1), Timestamp(5));
+        times.mark_inexact_below(EntryId(10));
+        assert_eq!(times.arrived_by(EntryId(9)), None);
+        times.record(EntryId(10), Timestamp(90));
+        let found = [1, 9, 11].map(|id| times.arrived_by(EntryId(id)).map(|at| at.0));
+        assert_eq!(found, [Some(5), Some(90), Some(90)]);
     }
 
     #[test]

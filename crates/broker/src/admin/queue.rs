@@ -206,6 +206,8 @@ pub struct QueueIdRange {
     pub oldest: OldestDue,
     /// The id of the newest message ever enqueued, which may have left the queue.
     pub newest: u64,
+    /// A time at which `oldest.first_unscheduled` was already in the queue, if the queue has noted one.
+    pub arrived_by: Option<Timestamp>,
 }
 
 impl QueueIdRange {
@@ -217,7 +219,12 @@ impl QueueIdRange {
         state.machine.live_from(EntryId(0)).next()?;
         let newest = state.machine.last_id()?.0;
         let oldest = state.machine.oldest_due(clock::now());
-        Some(Self { oldest, newest })
+        let arrived_by = oldest.first_unscheduled.and_then(|id| state.arrived_by(id));
+        Some(Self {
+            oldest,
+            newest,
+            arrived_by,
+        })
     }
 }
 

@@ -52,6 +52,20 @@ impl QueueState {
             .record(first, at);
     }
 
+    /// Returns a time at which this message was already in the queue, if one was noted.
+    pub(crate) fn arrived_by(&self, id: EntryId) -> Option<Timestamp> {
+        self.arrivals.as_ref()?.times.arrived_by(id)
+    }
+
+    /// Notes that the present messages may have come without their arrival times, as from a snapshot.
+    pub(super) fn mark_arrival_times_inexact(&mut self) {
+        if let Some(arrivals) = &mut self.arrivals
+            && let Some(last) = self.machine.last_id()
+        {
+            arrivals.times.mark_inexact_below(EntryId(last.0 + 1));
+        }
+    }
+
     /// Frees the arrival times if the queue is empty.
     #[inline]
     pub(super) fn release_arrival_times(&mut self) {

@@ -243,6 +243,7 @@ impl QueueState {
     pub(crate) fn replace_machine(&mut self, machine: QueueMachine<MessageRef>) {
         self.reset_balance();
         self.machine = machine;
+        self.mark_arrival_times_inexact();
         self.machine.empty_token_bucket();
         for (id, counted) in self.checkpoint.delivery_states() {
             counted.restore(&mut self.machine, id);

@@ -4,6 +4,9 @@
 //! was already in the queue at the first point whose number is at least its own. It is therefore at
 //! least that old, and at most one pass older. When a queue has too many points, the older ones are
 //! thinned out. That widens the error for old messages and keeps recent ages precise.
+//!
+//! The queue's notes on arrivals date a message before any pass has seen it, but a restart loses them.
+//! Both give a lower bound of the age, so the earlier time counts.
 
 use std::collections::BTreeSet;
 
@@ -83,7 +86,8 @@ impl MessageAges {
         let unscheduled = ends.oldest.first_unscheduled;
         let arrived_ms = unscheduled.and_then(|id| self.since_ms(queue, id.0));
         let due_ms = ends.oldest.scheduled_since.map(|at| at.0);
-        arrived_ms.into_iter().chain(due_ms).min()
+        let noted_ms = ends.arrived_by.map(|at| at.0);
+        [arrived_ms, noted_ms, due_ms].into_iter().flatten().min()
     }
 
     /// Forgets the queues that are empty. Call it after a pass over all queues.
@@ -150,7 +154,11 @@ mod tests {
             first_unscheduled: Some(EntryId(oldest)),
             scheduled_since: None,
         };
-        QueueIdRange { oldest, newest }
+        QueueIdRange {
+            oldest,
+            newest,
+            arrived_by: None,
+        }
     }
 
     fn noted(passes: &[(u64, u64, u64)]) -> MessageAges {

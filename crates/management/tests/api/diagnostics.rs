@@ -27,6 +27,25 @@ async fn publish(admin: &Http, key: &str, payload: &str, headers: Value) {
     assert_eq!(answer.json(), json!({"routed": true}));
 }
 
+#[tokio::test]
+async fn the_oldest_message_has_its_age_before_a_sample_is_taken() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    admin.declare_plain("q").await;
+    let began = std::time::Instant::now();
+    admin.publish("q", "job").await;
+    let published = std::time::Instant::now();
+    for _ in 0..20 {
+        let least = published.elapsed().as_millis();
+        let why = admin.get_json("/api/queues/%2F/q/why").await;
+        let age = why["figures"]["oldest_message_ms"].as_u64();
+        let age = u128::from(age.expect("an age"));
+        // The clocks round to milliseconds.
+        let possible = least.saturating_sub(2)..=began.elapsed().as_millis() + 2;
+        assert!(possible.contains(&age), "{age} is not in {possible:?}");
+    }
+}
+
 async fn payloads(admin: &Http, queue: &str) -> Vec<String> {
     let seen = admin
         .get(&format!("/api/queues/%2F/{queue}/peek?count=1000"))
