@@ -10,6 +10,7 @@
 
 mod access;
 mod consent;
+mod conversion;
 mod dead_letters;
 mod loss;
 mod policies;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use self::consent::{Consent, Losses};
+pub use self::conversion::{ConversionPlan, Difference, PlannedConversion, requested_conversions};
 pub use self::dead_letters::{DropCause, Dropped};
 use self::dead_letters::{Flow, Messages};
 pub use self::loss::{Cause, LOSS_CAUSES, Limit, Loss};
@@ -171,6 +173,8 @@ pub fn between(
     after: &Metadata,
     mut contents: impl FnMut(QueueId) -> Option<Contents>,
 ) -> Vec<Consequence> {
+    let converted = after.with_requested_as_converted(before);
+    let after = &*converted;
     let mut comparison = Comparison {
         before: Flow::new(before),
         after: Flow::new(after),

@@ -552,6 +552,15 @@ pub enum Refusal {
         "{what} has a placeholder for a hidden password, which keeps a stored one only if the host, port, user, virtual host and TLS options are unchanged; type the password"
     )]
     PasswordPlaceholder { what: Box<str> },
+
+    // --- Conversions. ---
+    /// A queue cannot become a quorum queue, or has no conversion to cancel.
+    #[error("cannot change the type of queue '{queue}' in vhost '{vhost}': {why}")]
+    Conversion {
+        queue: QueueName,
+        vhost: VhostName,
+        why: Box<str>,
+    },
 }
 
 #[cfg(test)]

@@ -341,6 +341,9 @@ pub struct QueueSettings {
     /// Whether only a `SourceLimit` drops messages for their size, as in a default dead-letter queue.
     #[serde(skip)]
     pub drops_by_source: bool,
+    /// Whether it is the sealed source of a conversion, or the copy. No message expires in either.
+    #[serde(skip)]
+    pub is_being_converted: bool,
     /// How long a stream keeps its messages.
     pub max_age_ms: Option<u64>,
     /// The size at which a stream starts a new segment. `None` means `SEGMENT_BYTES_DEFAULT`.

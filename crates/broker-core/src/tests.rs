@@ -7,6 +7,7 @@ mod bindings;
 mod classic_timeouts;
 mod consequences;
 mod control_exchanges;
+mod conversions;
 mod default_queue_expiry;
 mod exchanges;
 mod link_passwords;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use super::{Action, Category};
 use crate::metadata::{
-    Binding, Destination, Limits, Metadata, MetadataChange, MetadataEvent, QueueDeleteReason,
-    QueueRecord,
+    Binding, ConversionEvent, Destination, Limits, Metadata, MetadataChange, MetadataEvent,
+    QueueDeleteReason, QueueRecord,
 };
 use crate::names::{UserName, VhostName};
 use crate::policy::{Policy, PolicyScope};
@@ -147,6 +147,18 @@ fn of_topology(change: &MetadataChange, event: &MetadataEvent) -> Option<Action>
                 None => action,
             }
         }
+        E::ConversionChanged { record, change } => match change {
+            ConversionEvent::Requested => of_queue("queue.conversion.requested", record),
+            ConversionEvent::Cancelled => of_queue("queue.conversion.cancelled", record),
+            ConversionEvent::Failed { why } => {
+                of_queue("queue.conversion.failed", record).text("reason", &**why)
+            }
+            ConversionEvent::Switched { .. } => of_queue("queue.converted", record),
+            ConversionEvent::CopyCreated { .. }
+            | ConversionEvent::Entered { .. }
+            | ConversionEvent::CopyDropped { .. } => return None,
+        }
+        .category(Category::Change),
         E::QueueArgumentsChanged { record } => of_queue("queue.arguments.changed", record)
             .table("arguments", &record.arguments)
             .category(Category::Change),

@@ -240,6 +240,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
     }
 
+    /// Returns whether a message is ready again after a delivery by this queue.
+    pub fn is_requeued(&self, id: EntryId) -> bool {
+        let message = self.table.look_up(id).and_then(|at| self.table.get(at));
+        message.is_some_and(|message| matches!(message.state, State::Requeued | State::Returned))
+    }
+
     /// Returns a view of a live message.
     pub fn entry(&self, id: EntryId) -> Option<EntryView<'_, C>> {
         let place = self.table.look_up(id)?;

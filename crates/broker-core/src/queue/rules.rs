@@ -88,7 +88,8 @@ impl QueueRules {
             max_length: settings.max_length.unwrap_or(u64::MAX),
             max_bytes: settings.max_length_bytes.unwrap_or(u64::MAX),
             ttl_ms: settings.message_ttl_ms.unwrap_or(NO_LIMIT),
-            ignores_expiry: settings.drops_by_source && settings.message_ttl_ms.is_none(),
+            ignores_expiry: settings.is_being_converted
+                || settings.drops_by_source && settings.message_ttl_ms.is_none(),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
             is_delivery_limit_set: settings.is_delivery_limit_set,

@@ -809,6 +809,7 @@ fn show(event: &MetadataEvent) -> Option<String> {
         E::QueueArgumentsChanged { record } | E::EarlierArgumentsChanged { record } => {
             format!("arguments {}", record.name)
         }
+        E::ConversionChanged { record, .. } => format!("conversion {}", record.name),
         E::QueuePauseChanged { record } => format!("paused {} {}", record.name, record.paused),
         E::ExchangeReconfigured { record } => format!("reconfigured exchange {}", record.name),
         E::ParameterSet { name, created, .. } => format!("{} parameter {name}", is_new(*created)),

@@ -81,6 +81,7 @@ impl Resolver<'_> {
             max_length_bytes: self.number(rows::MAX_LENGTH_BYTES),
             max_age_ms: None,
             drops_by_source: false,
+            is_being_converted: false,
             segment_bytes: None,
             overflow: self.overflow(),
             dead_letter_exchange: self.word(rows::DEAD_LETTER_EXCHANGE, |name| {
