@@ -13,6 +13,7 @@ mod change;
 mod client;
 mod cluster;
 mod consumer;
+mod conversion;
 pub(crate) mod convert;
 mod disk;
 mod events;
@@ -50,6 +51,7 @@ mod usage;
 pub use self::client::{ChannelView, ConnectionView};
 pub use self::cluster::{ClusterNodeView, GroupView};
 pub use self::consumer::{ConsumerInfo, ConsumerSnapshot, ConsumerStatus};
+pub use self::conversion::ConversionProgress;
 pub use self::disk::{DiskReport, OldestStoredMessage, PinnedSegment, QueueDiskUsage};
 pub use self::flow::{
     AlarmView, AnnouncedMemory, HeldChannel, HoldCause, HoldView, MemoryView, MeterView,

@@ -48,6 +48,7 @@ use crate::log::completion::Completion;
 use crate::metadata::ProposalWaiter;
 use crate::options::BrokerOptions;
 use crate::replication::connection_limits::PendingConnection;
+use crate::session::conversion::Converter;
 use crate::session::default_dead_letters::DefaultQueueCreator;
 use crate::session::end_times::EndTimes;
 use crate::session::external::{ExternalPermissions, ExternalUser};
@@ -721,6 +722,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
     let mut is_quiet = false;
     let mut default_queues = DefaultQueueCreator::default();
     let mut end_times = EndTimes::default();
+    let mut converter = Converter::default();
     let mut repairer = Repairer::default();
     let mut clock_file = ClockFile::default();
     loop {
@@ -767,6 +769,7 @@ async fn tick(node: WeakNode, grid: TickGrid, activity: Arc<Activity>) {
             context.stats.histories.set_watermark(watermark);
             context.publishing.record_all(&context.stats);
             end_times.tick(&node);
+            converter.tick(&node);
         }
         if turn.is_multiple_of(HISTORY_EXPIRY_TICKS) {
             node.engine.context.expire_histories();

@@ -22,6 +22,7 @@ mod back_pressure;
 pub(crate) mod backup_source;
 pub(crate) mod complete;
 mod connections;
+pub(crate) mod conversion;
 pub(crate) mod dead_letter;
 pub(crate) mod dead_letter_files;
 pub(crate) mod deadlines;
@@ -73,6 +74,7 @@ use storage::Storage;
 
 use self::apply_pool::ApplyPool;
 use self::backup_source::BackupSource;
+use self::conversion::redirects::Redirects;
 use self::dead_letter::default_queue_limits::DefaultQueueScans;
 use self::dead_letter::waits::TargetRetries;
 use self::direct_reply::DirectReplies;
@@ -133,6 +135,7 @@ pub(crate) struct Engine {
     /// A message that is given up on its way to one is lost.
     pub(crate) remote_tombstones: Tombstones,
     pub(crate) unleased: Unleased,
+    pub(crate) redirects: Redirects,
     pub(crate) dead_letter_files: dead_letter_files::DeadLetterFiles,
     given_up: give_up::GivenUpPublishes,
     /// For each replicated queue, when a limit at which it refuses messages was last changed.
@@ -190,6 +193,7 @@ impl Engine {
             tombstones: Tombstones::default(),
             remote_tombstones: Tombstones::default(),
             unleased: Unleased::default(),
+            redirects: Redirects::default(),
             dead_letter_files,
             given_up: Default::default(),
             rejecting_limit_changed_at: Default::default(),

@@ -6,8 +6,8 @@
 //! through `Queue::with_machine`. [`QueueDriver`] says how commands reach a queue, and
 //! [`QueueContext`] has the node's services that it uses.
 //!
-//! A thread holds one queue lock at a time, and never across an await. The lock order is queue,
-//! staging, channel, outbox. Work that needs another queue (dead letters) or the metadata
+//! A thread holds one queue lock at a time, except in `conversion`, and never across an await. The lock
+//! order is queue, staging, channel, outbox. Work that needs another queue (dead letters) or the metadata
 //! (deletion) is returned in [`Deferred`], and `engine` runs it after the lock is released.
 //!
 //! | Subject | Modules |
@@ -19,6 +19,7 @@
 //! | Replication | `leadership`, `amend`, `redeliveries`, `peer_events` |
 //! | Diagnostics | `arrivals`, `history`, `totals` |
 //! | Work queues | `work` |
+//! | Becoming a quorum queue | `conversion` |
 
 mod ack_timeout;
 pub(crate) mod admission;
@@ -27,6 +28,7 @@ mod arrivals;
 pub(crate) mod changes;
 mod consumers;
 pub(crate) mod context;
+pub(crate) mod conversion;
 pub(crate) mod dead_letter;
 pub(crate) mod deliver;
 mod delivery_log;
@@ -196,6 +198,8 @@ pub(crate) struct Queue {
     pub(crate) auto_delete: bool,
     pub(crate) is_exclusive: bool,
     pub(crate) is_default_dead_letter_queue: bool,
+    /// Whether it is the copy of a conversion that has not switched yet.
+    is_copy: AtomicBool,
     /// Whether an ignored argument of a redeclaration or a consumer has been logged.
     pub(crate) has_logged_ignored_arguments: AtomicBool,
     /// Decides whether a publish is enqueued or parked.
@@ -300,6 +304,9 @@ impl Queue {
             auto_delete: record.auto_delete,
             is_exclusive: record.exclusive_owner.is_some(),
             is_default_dead_letter_queue: record.is_default_dead_letter_queue,
+            is_copy: AtomicBool::new(
+                record.kind == QueueKind::Quorum && record.settings.is_being_converted,
+            ),
             has_logged_ignored_arguments: AtomicBool::new(false),
             admission: AdmissionControl::new(&record.settings),
             role,

@@ -10,6 +10,7 @@ mod access;
 pub(crate) mod change;
 pub(crate) mod channel;
 mod control_exchange;
+pub(crate) mod conversion;
 mod dead_letter_files;
 pub(crate) mod default_dead_letters;
 mod delayed_acks;

@@ -181,7 +181,8 @@ fn queues_without_majority(
     lost: &[(GroupId, Survey)],
 ) -> Vec<Consequence> {
     let mut found = Vec::new();
-    for queue in replication.local.context().queues.iter() {
+    let queues = replication.local.context().queues.iter();
+    for queue in queues.filter(|queue| !queue.is_copy()) {
         let has_queue =
             |(group, _): &&(GroupId, Survey)| queue.driver == QueueDriver::Replicated(*group);
         let Some((_, survey)) = lost.iter().find(has_queue) else {

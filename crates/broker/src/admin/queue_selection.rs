@@ -87,10 +87,11 @@ impl Broker {
         }
     }
 
-    /// Calls `visit` with each selected queue, except for the stores of delayed exchanges.
+    /// Calls `visit` with each selected queue, except for the stores of delayed exchanges and the copies of
+    /// conversions.
     pub(super) fn visit_queues(&self, selection: &QueueSelection, visit: impl FnMut(Arc<Queue>)) {
         let context = self.node().context();
-        let is_listed = |queue: &Arc<Queue>| !queue.is_delay_store();
+        let is_listed = |queue: &Arc<Queue>| !queue.is_delay_store() && !queue.is_copy();
         match selection {
             QueueSelection::All => context.queues.iter().filter(is_listed).for_each(visit),
             QueueSelection::Changed(ids) => {

@@ -38,7 +38,7 @@ pub(crate) fn exchanges(metadata: &Metadata) -> Vec<Arc<ExchangeRecord>> {
         .collect()
 }
 
-/// Returns the records of all queues, and of the stores of all delayed exchanges.
+/// Returns the records of all queues, of the copies of conversions, and of the stores of all delayed exchanges.
 pub(crate) fn all_records(metadata: &Metadata) -> Vec<Arc<QueueRecord>> {
     let stores = exchanges(metadata)
         .into_iter()
@@ -46,6 +46,7 @@ pub(crate) fn all_records(metadata: &Metadata) -> Vec<Arc<QueueRecord>> {
     metadata
         .queues()
         .cloned()
+        .chain(metadata.conversion_copies())
         .chain(stores.map(Arc::new))
         .collect()
 }

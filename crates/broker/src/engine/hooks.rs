@@ -61,6 +61,12 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Cancels this node's consumers of a deleted queue.
     fn cancel_attached(&self, queue: QueueId);
 
+    /// Passes this node's consumers of a classic queue to the quorum queue that has replaced it.
+    fn move_attached(&self, source: &Queue, converted: &Arc<Queue>);
+
+    /// Returns whether the home of a classic queue has yet to answer a publish for it.
+    fn awaits_answer_for(&self, queue: QueueId) -> bool;
+
     /// Returns the consumers of a channel, wherever their queues are led.
     fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<ConsumerId, 4>;
 

@@ -43,6 +43,9 @@ impl Engine {
                         self.resend_dead_letters(&queue, DeadLetterWait::Target);
                     }
                 }
+                MetadataEvent::ConversionChanged { record, change } => {
+                    self.on_conversion_event(record, change);
+                }
                 MetadataEvent::QueuePauseChanged { record } => {
                     let (vhost, queue) = (record.vhost.as_str(), record.name.as_str());
                     if record.paused {

@@ -24,6 +24,13 @@ const LAST_INTENTS_WAIT_MAX: Duration = Duration::from_secs(1);
 impl Engine {
     /// Pauses a consumer, wherever its queue is led.
     pub(crate) fn pause(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
+        self.pause_in(queue, consumer, pause);
+        if let Some(converted) = self.replacement_of(queue.id) {
+            self.pause_in(&converted, consumer, pause);
+        }
+    }
+
+    fn pause_in(&self, queue: &Queue, consumer: ConsumerId, pause: Pause) {
         match &queue.role {
             QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
@@ -44,6 +51,13 @@ impl Engine {
 
     /// Clears one reason for a consumer's pause, wherever its queue is led.
     pub(crate) fn resume(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
+        self.resume_in(queue, consumer, pause);
+        if let Some(converted) = self.replacement_of(queue.id) {
+            self.resume_in(&converted, consumer, pause);
+        }
+    }
+
+    fn resume_in(&self, queue: &Arc<Queue>, consumer: ConsumerId, pause: Pause) {
         match &queue.role {
             QueueRole::Queue(_) | QueueRole::DelayStore(..) => {}
             QueueRole::Stream(stream) => {
@@ -67,7 +81,7 @@ impl Engine {
     /// Like [`Engine::resume`]. Does nothing for a deleted queue, whose consumers have been
     /// cancelled.
     pub(super) fn resume_by_id(&self, queue: QueueId, consumer: ConsumerId, pause: Pause) {
-        if let Some(queue) = self.context.queue(queue) {
+        if let Some(queue) = self.queue_or_replacement(queue) {
             self.resume(&queue, consumer, pause);
         }
     }
@@ -92,10 +106,17 @@ impl Engine {
             }
         }
         if let Some(peers) = self.context.peers() {
-            peers.consumer_removed(queue, consumer);
+            peers.consumer_removed(consumer);
         }
         if !self.context.is_remote(queue) {
             queue.remove_consumer(&self.context, consumer, deferred);
+        }
+        if let Some(converted) = self.replacement_of(queue.id)
+            && !self.context.is_remote(&converted)
+        {
+            self.with_queue(&converted, |deferred| {
+                converted.remove_consumer(&self.context, consumer, deferred)
+            });
         }
     }
 

@@ -216,7 +216,7 @@ impl Engine {
             return Arc::new(delayed::settings(exchange));
         }
         let metadata = self.metadata.read();
-        let record = metadata.queue_by_id(queue.id);
+        let record = metadata.queue_or_copy(queue.id);
         record
             .map(|record| record.settings.clone())
             .unwrap_or_default()

@@ -84,7 +84,7 @@ impl Engine {
         })
     }
 
-    fn publish_parked(&self, queue: &Arc<Queue>, batch: Vec<ParkedPublish>) {
+    pub(super) fn publish_parked(&self, queue: &Arc<Queue>, batch: Vec<ParkedPublish>) {
         let ttl_ms = queue.admission.message_ttl_ms();
         let route = Arc::new(Route::of(std::iter::once(queue.clone())));
         let mut turn = TransientBatch::default();

@@ -342,12 +342,7 @@ impl Route {
                 messages: std::slice::from_ref(message),
                 logged: log::is_logged(*group, meta),
             };
-            engine.context.groups.publish(
-                *group,
-                &engine.context.write_backlog,
-                &publication,
-                [completion()],
-            );
+            engine.stage(*group, &publication, [completion()]);
         }
         if !self.transient.is_empty() {
             turn.add(self, meta, message, completion());

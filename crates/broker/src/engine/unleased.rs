@@ -109,7 +109,9 @@ impl Engine {
         snapshot.restore(blob)?;
         let metadata = snapshot.read();
         for queue in self.context.queues.iter() {
-            if metadata.queue_by_id(queue.id).is_none() && metadata.vhost(&queue.vhost).is_ok() {
+            let remains = metadata.queue_by_id(queue.id).is_some()
+                || metadata.converted_id(queue.id).is_some();
+            if !remains && metadata.vhost(&queue.vhost).is_ok() {
                 if !queue.is_delay_store() {
                     let first = self.unleased.first_id(&queue);
                     self.save_pending_dead_letters(&queue, &self.settings_of(&queue), first);

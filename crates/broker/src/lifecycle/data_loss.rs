@@ -228,7 +228,9 @@ fn plan_repair(
         }
     })?;
     let metadata = known.metadata.read();
-    let last_group = metadata.queues().map(|queue| queue.group).max();
+    let of_copies = metadata.conversion_copies().map(|copy| copy.group);
+    let groups = metadata.queues().map(|queue| queue.group);
+    let last_group = groups.chain(of_copies).max();
     // The stream of the classic queues comes first, followed by those of the quorum queue groups.
     let streams = (0..=last_group.unwrap_or(0) + 1)
         .map(GroupId)

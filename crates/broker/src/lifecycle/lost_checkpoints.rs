@@ -83,7 +83,9 @@ pub(super) fn plan(
     let mut metadata = Metadata::clone(&scan.metadata.read());
     lost.extend(declare_unknown(&mut metadata, &scan.queues).ok_or(AcceptLossError::Metadata)?);
 
-    let last_group = metadata.queues().map(|queue| queue.group).max();
+    let of_copies = metadata.conversion_copies().map(|copy| copy.group);
+    let groups = metadata.queues().map(|queue| queue.group);
+    let last_group = groups.chain(of_copies).max();
     let mut groups = BTreeSet::from_iter(0..=last_group.unwrap_or(0) + 1);
     groups.extend(scan.queues.values().filter_map(|own| Some(own.group?.0)));
     let streams = groups.into_iter().map(|group| stream_of(GroupId(group)));

@@ -383,7 +383,7 @@ impl MemberRecovery<'_> {
                 let (configured, needed) = (self.options.groups, queue.group + 1);
                 return Err(OpenError::FewerGroups { configured, needed });
             }
-            let is_delay_store = metadata.queue_by_id(QueueId(store.0)).is_none();
+            let is_delay_store = metadata.queue_or_copy(QueueId(store.0)).is_none();
             self.refills.insert(
                 store,
                 Refill::new(&self.remains, queue, is_delay_store, stream)?,

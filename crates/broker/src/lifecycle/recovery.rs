@@ -29,7 +29,7 @@
 
 use std::sync::Arc;
 
-use broker_core::metadata::{ExchangeRecord, MetadataEvent, QueueId, QueueRecord};
+use broker_core::metadata::{ConversionEvent, ExchangeRecord, MetadataEvent, QueueId, QueueRecord};
 use broker_core::queue::ArrivalRules;
 use rustc_hash::{FxHashMap, FxHashSet};
 use storage::{Checkpoints, Recovery, Replayed, ReplayedRecord, StoreId};
@@ -120,7 +120,8 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     let mut stores = RecoveredStores::read(context.storage.checkpoints())?;
     let on_disk = recovery.stores();
     // These are ordered by id. Passes over all queues are faster if they lie in memory that way.
-    let records: Vec<Arc<QueueRecord>> = engine.metadata.read().queues().cloned().collect();
+    let mut records: Vec<Arc<QueueRecord>> = engine.metadata.read().queues().cloned().collect();
+    records.extend(engine.metadata.read().conversion_copies());
     let delaying: Vec<Arc<ExchangeRecord>> = delayed::exchanges(&engine.metadata.read());
     for record in records {
         check_group_exists(node, &record)?;
@@ -150,6 +151,7 @@ pub(crate) fn recover(node: &Node, recovery: Recovery) -> Result<Replayed, OpenE
     })?;
     context.firehose.update(&engine.metadata.read());
     context.follow_metadata(&engine.metadata.read());
+    engine.follow_conversions();
     for id in &stores.reconfigured {
         let record = engine.metadata.read().queue_by_id(*id).cloned();
         if let (Some(queue), Some(record)) = (context.queue(*id), record) {
@@ -253,6 +255,14 @@ fn replay_target(
     }
 }
 
+fn forget_queue(node: &Node, id: QueueId) {
+    if let Some(queue) = node.context().queues.remove(id) {
+        node.context()
+            .set_arrival_rules(&queue, ArrivalRules::default());
+    }
+    node.context().observe(id, || QueueEvent::Deleted);
+}
+
 fn replay_metadata(
     node: &Node,
     stores: &mut RecoveredStores,
@@ -279,6 +289,10 @@ fn replay_metadata(
             MetadataEvent::QueueDeclared {
                 record,
                 created: true,
+            }
+            | MetadataEvent::ConversionChanged {
+                change: ConversionEvent::CopyCreated { copy: record },
+                ..
             } => {
                 check_group_exists(node, &record)?;
                 let queue = Arc::new(engine.new_queue(&record));
@@ -302,12 +316,19 @@ fn replay_metadata(
                 }
             }
             // The queue's segments are dropped at the end of recovery.
-            MetadataEvent::QueueDeleted { record, .. } => {
-                if let Some(queue) = node.context().queues.remove(record.id) {
-                    node.context()
-                        .set_arrival_rules(&queue, ArrivalRules::default());
+            MetadataEvent::QueueDeleted { record, .. } => forget_queue(node, record.id),
+            MetadataEvent::ConversionChanged {
+                change: ConversionEvent::CopyDropped { copy },
+                ..
+            } => forget_queue(node, copy),
+            MetadataEvent::ConversionChanged {
+                record,
+                change: ConversionEvent::Switched { source },
+            } => {
+                if let Some(queue) = node.context().queue(record.id) {
+                    queue.end_copy(node.context(), source);
                 }
-                node.context().observe(record.id, || QueueEvent::Deleted);
+                forget_queue(node, source);
             }
             MetadataEvent::QueueReconfigured { record } => {
                 if let Some(queue) = node.context().queue(record.id) {

@@ -181,7 +181,7 @@ impl StoredState {
     /// was deleted.
     pub(crate) fn name_and_kind(&self, queue: u64) -> Option<(Option<String>, QueueKind)> {
         let metadata = self.metadata.read();
-        match metadata.queue_by_id(QueueId(queue)) {
+        match metadata.queue_or_copy(QueueId(queue)) {
             Some(record) => {
                 let name = format!("{}/{}", record.vhost.as_str(), record.name.as_str());
                 Some((Some(name), record.kind))

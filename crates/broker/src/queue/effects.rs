@@ -183,7 +183,7 @@ impl Queue {
                 consumer, channel, ..
             } => {
                 if let Some(peers) = context.peers() {
-                    peers.consumer_removed(self, consumer);
+                    peers.consumer_removed(consumer);
                 }
                 let tag = state.clients.remove_consumer(consumer);
                 if let (Some(tag), Some(channel)) = (tag, state.clients.channels.get(&channel)) {

@@ -19,7 +19,7 @@ pub trait QueueObserver: Debug + Send + Sync {
     fn observe(&self, queue: QueueId, event: QueueEvent<'_>);
 }
 
-/// An event of a queue. Every node reports the first three, and again when it replays its log. Only
+/// An event of a queue. Every node reports the first four, and again when it replays its log. Only
 /// the leader reports the others, before they are committed.
 #[derive(Clone, Copy, Debug)]
 pub enum QueueEvent<'a> {
@@ -32,6 +32,8 @@ pub enum QueueEvent<'a> {
     },
     /// The queue is deleted, with all its messages.
     Deleted,
+    /// The queue was the copy of a conversion, and has replaced this classic queue, whose deletion follows.
+    Replaced(QueueId),
     /// A message with this body is committed for the queue, which may have been deleted.
     Arrived(EntryId, &'a [u8]),
     /// Another node has sent a message with this body to a classic queue that is deleted.

@@ -31,7 +31,7 @@ pub(crate) trait PeerEvents: Send + Sync {
     fn node_timeout(&self) -> Duration;
 
     /// A consumer has left its queue.
-    fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId);
+    fn consumer_removed(&self, consumer: ConsumerId);
 
     /// This is now the single active consumer of a replicated queue that this node leads.
     fn consumer_activated(&self, queue: QueueId, consumer: Option<ConsumerId>);

@@ -240,7 +240,8 @@ impl Queue {
     }
 
     /// Removes those of the messages that no consumer has, and returns their number. Returns `None`
-    /// if this node cannot know that, because it does not lead the queue or has only just begun to.
+    /// if this node cannot know that, because it does not lead the queue or has only just begun to, or
+    /// because a conversion would no longer follow the removal.
     pub(crate) fn discard(
         self: &Arc<Self>,
         context: &QueueContext,
@@ -249,7 +250,7 @@ impl Queue {
     ) -> Option<u64> {
         let mut removed = None;
         self.with_machine(context, deferred, |machine, now, effects| {
-            if !context.is_fenced(self.driver) {
+            if !context.is_fenced(self.driver) && !context.seals.is_cut(self.id) {
                 machine.catch_up(now, effects);
                 removed = Some(machine.discard_waiting(entries, effects));
             }

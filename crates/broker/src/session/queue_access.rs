@@ -88,12 +88,19 @@ impl Node {
         self.engine.with_queue(queue, |deferred| {
             queue.set_prefetch(self.context(), consumer, prefetch, deferred)
         });
+        if let Some(converted) = self.engine.replacement_of(queue.id) {
+            self.engine.with_queue(&converted, |deferred| {
+                converted.set_prefetch(self.context(), consumer, prefetch, deferred)
+            });
+        }
         sent_to
     }
 
     /// Returns whether a local consumer is still subscribed to the queue.
     pub(super) fn has_consumer(&self, queue: &Queue, consumer: ConsumerId) -> bool {
+        let converted = || self.engine.replacement_of(queue.id);
         queue.has_consumer(consumer)
+            || converted().is_some_and(|converted| converted.has_consumer(consumer))
             || self.replication.as_ref().is_some_and(|replication| {
                 replication.leader_client.attachments().contains(consumer)
             })
@@ -209,6 +216,16 @@ impl Node {
     /// Restarts the expiry timer of a queue that a client has declared. Returns the numbers of its
     /// ready messages and consumers.
     pub(super) async fn touch_declared(&self, queue: &Queue) -> Result<(u64, u64), Refusal> {
+        let touched = self.touch_once(queue).await;
+        if touched.is_err()
+            && let Some(converted) = self.await_replacement(queue).await
+        {
+            return Box::pin(self.touch_once(&converted)).await;
+        }
+        touched
+    }
+
+    async fn touch_once(&self, queue: &Queue) -> Result<(u64, u64), Refusal> {
         let counts = match &self.replication {
             Some(replication) => replication.queue_calls.redeclare_at_leader(queue).await?,
             None => queue.touch().then(|| queue.declare_ok_counts()),
@@ -217,7 +234,7 @@ impl Node {
     }
 
     /// Removes the ready messages of a queue. Returns how many.
-    pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
+    pub(super) async fn purge_once(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         if queue.is_stream() {
             return Err(Refusal::stream(
                 StreamError::Purge,
@@ -252,8 +269,10 @@ impl Node {
         mut deletion: QueueDeletion,
         consent: LossConsent,
     ) -> Result<u64, Refusal> {
-        deletion.id = Some(queue.id);
         for _ in 0..DELETION_ATTEMPTS_MAX {
+            let converted = self.await_replacement(queue).await;
+            let queue = converted.as_deref().unwrap_or(queue);
+            deletion.id = Some(queue.id);
             let deleted = if queue.is_stream() {
                 // rabbitmq: a stream reports no messages
                 self.try_delete_stream(queue, deletion.clone())
@@ -266,7 +285,12 @@ impl Node {
             if let Some(ready) = deleted {
                 return Ok(ready);
             }
-            if self.engine.metadata.read().queue_by_id(queue.id).is_none() {
+            let is_gone = {
+                let metadata = self.engine.metadata.read();
+                metadata.queue_by_id(queue.id).is_none()
+                    && metadata.converted_id(queue.id).is_none()
+            };
+            if is_gone {
                 return Err(deleted_refusal(queue));
             }
         }

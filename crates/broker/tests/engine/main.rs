@@ -4,6 +4,7 @@
 
 mod backlogs;
 mod client;
+mod conversion;
 mod dead_letter_waits;
 mod disk;
 mod durability;

@@ -168,7 +168,7 @@ pub(in crate::lifecycle) fn has_no_messages(stream: LogStreamId) -> bool {
 /// Returns the record of a queue or of the store of a delayed exchange.
 pub(super) fn record_of(metadata: &Metadata, store: StoreId) -> Option<Arc<QueueRecord>> {
     let id = QueueId(store.0);
-    metadata.queue_by_id(id).cloned().or_else(|| {
+    metadata.queue_or_copy(id).or_else(|| {
         let exchanges = delayed::exchanges(metadata);
         let exchange = exchanges
             .iter()

@@ -58,7 +58,7 @@ impl Queue {
         deleted.fetch_add(at_prefetch.0, Ordering::Relaxed);
         if let Some(peers) = context.peers() {
             for consumer in clients.tags.keys() {
-                peers.consumer_removed(self, *consumer);
+                peers.consumer_removed(*consumer);
             }
         }
         let empty = QueueMachine::new(self.kind, &QueueSettings::default(), Timestamp::default());
@@ -68,7 +68,8 @@ impl Queue {
         drop(state);
         let (this, messages) = (self.clone(), machine.counts().messages());
         let dropped = messages.saturating_sub(counted);
-        if dropped > 0 && context.leads(self.driver) {
+        // The source of a copy still has its messages.
+        if dropped > 0 && context.leads(self.driver) && !self.is_copy() {
             self.count_outside_balance(context, RemovalReason::QueueDeleted, dropped);
             tracing::info!(vhost = %self.vhost, queue = %self.name, messages = dropped,
                 "dropped the messages of a deleted queue");

@@ -64,7 +64,8 @@ impl Channel {
         let mut leaders = BTreeMap::new();
         for (queue, consumer, _) in self.consumers.values() {
             if let Some(leader) = self.node.set_prefetch(queue, *consumer, prefetch_count) {
-                leaders.insert(leader, queue.id);
+                let converted = self.node.engine.replacement_of(queue.id);
+                leaders.insert(leader, converted.map_or(queue.id, |converted| converted.id));
             }
         }
         self.end_turn();
@@ -151,6 +152,8 @@ impl Channel {
             self.node.engine.log_ignored_arguments(&record, &[ignored]);
         }
         let queue = self.live_queue(&record)?;
+        let converted = self.node.await_replacement(&queue).await;
+        let queue = converted.unwrap_or(queue);
         self.depend_on(&queue);
         self.await_log(&queue, prefetch).await?;
         let id = ConsumerId(self.node.engine.next_id());
@@ -337,6 +340,8 @@ impl Channel {
         let Some((queue, consumer, _charge)) = self.consumers.remove(tag) else {
             return;
         };
+        let converted = self.node.await_replacement(&queue).await;
+        let queue = converted.unwrap_or(queue);
         self.publish_consumer_deleted(tag, &queue.name);
         self.set_consuming(!self.consumers.is_empty());
         self.node.await_deliveries(&queue, consumer).await;

@@ -176,7 +176,7 @@ impl PreparedPublish {
     /// the deletion may have come first, and the name may belong to a new queue.
     pub(super) fn remove_deleted_queues(&mut self, node: &Node) {
         let routed_count = self.route.queue_count();
-        self.retain_queues(|queue| node.context().queue(queue.id).is_some());
+        self.retain_queues(|queue| node.engine.queue_or_replacement(queue.id).is_some());
         self.route_may_be_stale |= self.was_cut_off && self.route.queue_count() < routed_count;
     }
 

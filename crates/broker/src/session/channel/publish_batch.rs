@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use broker_core::channel::ChannelMode;
-use broker_core::metadata::GroupId;
+use broker_core::metadata::{GROUPS_MAX, GroupId};
 use smallvec::SmallVec;
 
 use super::Channel;
@@ -143,13 +143,19 @@ impl Channel {
         }
         self.batch.end_run();
         let PublishBatch {
-            current,
-            others,
+            mut current,
+            mut others,
             receipt,
             last_bytes,
             ..
         } = mem::take(&mut self.batch);
         let (channel, node) = (&self.state, &self.node);
+        if !others.is_empty() && node.engine.redirects.has_any() {
+            // A queue that was converted during this turn has two groups, and its classic one comes first.
+            others.push(mem::take(&mut current));
+            others.sort_by_key(|batch| (1..=GROUPS_MAX).contains(&batch.encoded.group.0));
+            current = others.pop().unwrap_or_default();
+        }
         let first = (self.mode == ChannelMode::Confirm).then(|| channel.register_publishes(count));
         channel.connection.submit(count.into());
         let mut bytes_max = last_bytes - last_bytes / DECAY_DIVISOR;
@@ -158,24 +164,14 @@ impl Channel {
             if receipt.is_some() {
                 let part = |_| Completion::publish(channel, None, receipt.as_ref());
                 let parts = (0..encoded.count).map(part);
-                node.context().groups.publish_batch(
-                    &node.context().write_backlog,
-                    channel,
-                    encoded,
-                    parts,
-                );
+                node.engine.stage_batch(channel, encoded, parts);
                 continue;
             }
             let completions = runs.into_iter().map(|run| {
                 let first_seq = first.map(|first| first + u64::from(run.start));
                 Completion::publishes(channel, first_seq, run.end - run.start)
             });
-            node.context().groups.publish_batch(
-                &node.context().write_backlog,
-                channel,
-                encoded,
-                completions,
-            );
+            node.engine.stage_batch(channel, encoded, completions);
         }
         self.batch.last_bytes = bytes_max;
     }

@@ -1,0 +1,282 @@
+//! Stages publishes with their groups, or holds or diverts them as the `redirects` say.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use broker_core::Millis;
+use broker_core::channel::PublishOutcome;
+use broker_core::metadata::{GroupId, QueueId};
+
+use super::redirects::{HeldPublish, Stage, Target};
+use crate::client::channel_state::ChannelState;
+use crate::engine::{Engine, complete};
+use crate::format::batch::{
+    BatchCommand, BatchCommands, Blob, EntryMeta, NewMessage, publish_targets, put_blob,
+};
+use crate::log::completion::{Completion, PeerReceipt};
+use crate::log::{self, EncodedPublishes, PublishCommand};
+
+/// Makes one outcome of those of a message whose queues no longer share a group.
+struct JoinedOutcome {
+    engine: Weak<Engine>,
+    completion: Completion,
+    pending: AtomicUsize,
+    is_rejected: AtomicBool,
+}
+
+impl PeerReceipt for JoinedOutcome {
+    fn complete(&self, _position: u32, outcome: PublishOutcome) {
+        self.is_rejected
+            .fetch_or(outcome == PublishOutcome::Rejected, Ordering::AcqRel);
+        if self.pending.fetch_sub(1, Ordering::AcqRel) == 1
+            && let Some(engine) = self.engine.upgrade()
+        {
+            let outcome = if self.is_rejected.load(Ordering::Acquire) {
+                PublishOutcome::Rejected
+            } else {
+                PublishOutcome::Stored
+            };
+            complete::report_outcomes(&engine, std::slice::from_ref(&self.completion), |_| outcome);
+        }
+    }
+
+    fn record_loss(&self, _position: u32) {
+        complete::record_loss(&self.completion);
+        if let Some(channel) = self.completion.plain_publisher() {
+            channel.close_for_loss();
+        }
+    }
+}
+
+/// Returns one completion for each message that this one stands for.
+fn singly(completion: Completion) -> Vec<Completion> {
+    match completion {
+        Completion::Channel {
+            channel,
+            first_seq,
+            count,
+            is_plain,
+        } => Vec::from_iter((0..u64::from(count)).map(|at| Completion::Channel {
+            channel: channel.clone(),
+            first_seq: first_seq.map(|first| first + at),
+            count: 1,
+            is_plain,
+        })),
+        other => vec![other],
+    }
+}
+
+impl Engine {
+    /// Stages messages of one publisher, each with a completion.
+    #[inline]
+    pub(crate) fn stage(
+        &self,
+        group: GroupId,
+        command: &PublishCommand<'_>,
+        completions: impl IntoIterator<Item = Completion>,
+    ) {
+        if self.redirects.has_any() && self.diverts_any(command.queues.iter().copied()) {
+            for (message, completion) in command.messages.iter().zip(completions) {
+                self.divert(group, command.queues, (command.meta, message), completion);
+            }
+            return;
+        }
+        let context = &self.context;
+        context
+            .groups
+            .publish(group, &context.write_backlog, command, completions);
+    }
+
+    /// Stages the publishes that a channel has collected.
+    #[inline]
+    pub(crate) fn stage_batch(
+        &self,
+        channel: &ChannelState,
+        run: EncodedPublishes,
+        completions: impl Iterator<Item = Completion>,
+    ) {
+        if self.redirects.has_any() && self.diverts_batch(&run.batch) {
+            return self.divert_batch(&run, Vec::from_iter(completions.flat_map(singly)));
+        }
+        let context = &self.context;
+        context
+            .groups
+            .publish_batch(&context.write_backlog, channel, run, completions);
+    }
+
+    #[cold]
+    fn diverts_any(&self, mut queues: impl Iterator<Item = u64>) -> bool {
+        let table = self.redirects.table.read();
+        queues.any(|queue| table.diverts(QueueId(queue)))
+    }
+
+    #[cold]
+    fn diverts_batch(&self, batch: &[u8]) -> bool {
+        let table = self.redirects.table.read();
+        publish_targets(batch)
+            .any(|targets| targets.iter().any(|queue| table.diverts(QueueId(queue))))
+    }
+
+    #[cold]
+    fn divert_batch(&self, run: &EncodedPublishes, completions: Vec<Completion>) {
+        let commands = BatchCommands::of(&run.batch)
+            .into_iter()
+            .flatten()
+            .flatten();
+        for (command, completion) in commands.zip(completions) {
+            let BatchCommand::Publish {
+                meta,
+                targets,
+                blob_at,
+                blob_len,
+            } = command
+            else {
+                unreachable!("a channel collects only publishes");
+            };
+            let blob = Blob::parse(&run.batch[blob_at as usize..][..blob_len as usize]);
+            let blob = blob.expect("the channel has just encoded it");
+            let (queues, message) = (Vec::from_iter(targets.iter()), blob.as_new_message());
+            self.divert(run.group, &queues, (&meta, &message), completion);
+        }
+    }
+
+    /// Stages one message for those of its queues that are not diverted, and holds or diverts it for the others.
+    #[cold]
+    fn divert(
+        &self,
+        group: GroupId,
+        queues: &[u64],
+        publish: (&EntryMeta, &NewMessage<'_>),
+        completion: Completion,
+    ) {
+        let (diverted, others): (Vec<u64>, Vec<u64>) = {
+            let table = self.redirects.table.read();
+            let queues = queues.iter().copied();
+            queues.partition(|queue| table.diverts(QueueId(*queue)))
+        };
+        match (&diverted[..], others.is_empty()) {
+            ([], _) => self.stage_one(group, &others, publish, completion),
+            ([queue], true) => self.hold_or_stage((group, QueueId(*queue)), publish, completion),
+            _ => {
+                let joined = Arc::new(JoinedOutcome {
+                    engine: self.weak_engine.clone(),
+                    completion,
+                    pending: AtomicUsize::new(diverted.len() + usize::from(!others.is_empty())),
+                    is_rejected: AtomicBool::new(false),
+                });
+                let part = || Completion::Peer(joined.clone(), 0);
+                if !others.is_empty() {
+                    self.stage_one(group, &others, publish, part());
+                }
+                for queue in &diverted {
+                    self.hold_or_stage((group, QueueId(*queue)), publish, part());
+                }
+            }
+        }
+    }
+
+    fn hold_or_stage(
+        &self,
+        routed: Target,
+        (meta, message): (&EntryMeta, &NewMessage<'_>),
+        completion: Completion,
+    ) {
+        let mut table = self.redirects.table.write();
+        let is_diverted = table.diverts(routed.1);
+        let (group, queue) = match table.get_mut(routed.1).filter(|_| is_diverted) {
+            None => routed,
+            Some(redirect) if matches!(redirect.stage, Stage::Switched(_)) => redirect.to,
+            Some(redirect) => {
+                let mut blob = Vec::with_capacity(message.blob_len());
+                put_blob(&mut blob, message);
+                let backlog = &self.context.write_backlog;
+                if let Some(position) = backlog.stage(&redirect.window, blob.len())
+                    && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
+                        &completion
+                {
+                    let holds = &channel.connection.write_holds;
+                    holds.add(&redirect.window, position);
+                }
+                let held = if routed.1 == redirect.from.1 {
+                    &mut redirect.held_for_source
+                } else {
+                    &mut redirect.held_for_copy
+                };
+                return held.push(HeldPublish {
+                    meta: *meta,
+                    blob,
+                    completion,
+                });
+            }
+        };
+        drop(table);
+        self.stage_one(group, &[queue.0], (meta, message), completion);
+    }
+
+    /// Stages a message whatever the redirects say.
+    pub(crate) fn stage_one(
+        &self,
+        group: GroupId,
+        queues: &[u64],
+        (meta, message): (&EntryMeta, &NewMessage<'_>),
+        completion: Completion,
+    ) {
+        let command = PublishCommand {
+            queues,
+            meta,
+            messages: std::slice::from_ref(message),
+            logged: log::is_logged(group, meta),
+        };
+        let context = &self.context;
+        context
+            .groups
+            .publish(group, &context.write_backlog, &command, [completion]);
+    }
+
+    /// Stages the held messages in order, for the converted queue after a switch and for the source otherwise.
+    /// Those that arrive meanwhile are still held, and so cannot overtake them.
+    pub(super) fn release_held(&self, source: QueueId) {
+        loop {
+            let mut table = self.redirects.table.write();
+            let Some(redirect) = table.get_mut(source) else {
+                return;
+            };
+            let is_switched = matches!(redirect.stage, Stage::Switching | Stage::Switched(_));
+            let (group, queue) = if is_switched {
+                redirect.to
+            } else {
+                redirect.from
+            };
+            self.context.seals.end_cut(source);
+            let (held, window) = (redirect.take_held(), redirect.window.clone());
+            if held.is_empty() {
+                if is_switched {
+                    redirect.stage = Stage::Switched(Instant::now());
+                } else {
+                    table.remove(source);
+                }
+                return;
+            }
+            drop(table);
+            let target = self.context.queue(queue);
+            let ttl_ms = target.and_then(|target| target.admission.message_ttl_ms());
+            for mut publish in held {
+                // The group's leader may not have applied the switch yet, and its copy has no TTL.
+                let meta = &mut publish.meta;
+                let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
+                meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
+                let blob = Blob::parse(&publish.blob).expect("this node has encoded it");
+                let message = blob.as_new_message();
+                self.stage_one(
+                    group,
+                    &[queue.0],
+                    (&publish.meta, &message),
+                    publish.completion,
+                );
+                let backlog = &self.context.write_backlog;
+                backlog.drain(&window, publish.blob.len());
+            }
+        }
+    }
+}
