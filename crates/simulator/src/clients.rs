@@ -6,6 +6,7 @@ mod backup;
 mod caretaker;
 mod connection;
 mod consumer;
+pub(crate) mod conversions;
 mod failing;
 mod pipeline_setup;
 mod publisher;
@@ -63,6 +64,8 @@ pub(crate) enum Role {
     Caretaker(Site),
     /// Changes the TTL of [`Queue::Backlog`].
     TtlChanger,
+    /// Converts [`Queue::Converted`].
+    Converter,
     Backup,
 }
 
@@ -80,6 +83,7 @@ impl Role {
             Self::Topology | Self::Backup => Queue::Routed,
             Self::Discarder => Queue::Scheduled,
             Self::TtlChanger => Queue::Backlog,
+            Self::Converter => Queue::Converted,
         }
     }
 
@@ -107,6 +111,7 @@ impl fmt::Display for Role {
             Self::Administrator(_) => f.write_str("changes the pipeline"),
             Self::Caretaker(_) => f.write_str("looks after the pipeline"),
             Self::TtlChanger => f.write_str("changes a TTL"),
+            Self::Converter => f.write_str("converts a queue"),
             Self::Backup => f.write_str("takes backups"),
         }
     }
@@ -120,6 +125,7 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
         roles.extend(consumer_roles(queue));
         roles.extend(queue.is_redeclared().then_some(Role::Purger(queue)));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
+        roles.extend((queue == Queue::Converted).then_some(Role::Converter));
         roles.extend((queue == Queue::Scheduled).then_some(Role::Discarder));
     }
     roles.extend(plan.pipeline.iter().flat_map(pipeline_roles));
@@ -295,7 +301,9 @@ impl Workload {
         match role {
             Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
             Role::Prober => !self.is_probing(),
-            Role::Discarder | Role::Purger(_) | Role::TtlChanger => self.is_finishing(),
+            Role::Discarder | Role::Purger(_) | Role::TtlChanger | Role::Converter => {
+                self.is_finishing()
+            }
             Role::Caretaker(_) => self.state.with(|state| state.is_pipeline_drained),
             Role::Administrator(_) => self.state.with(|state| state.is_administrator_done),
             Role::Consumer(_) | Role::BrokenConsumer(_) | Role::Poller(_) | Role::Worker(_) => {
@@ -348,6 +356,9 @@ pub(crate) async fn run(role: Role, broker: Broker, workload: Arc<Workload>) {
     let retry_after = workload.stretch(RECONNECT_AFTER_ERROR);
     if role == Role::Backup {
         return backup::take(&broker, workload).await;
+    }
+    if role == Role::Converter {
+        return conversions::take_turn(&broker, workload).await;
     }
     if role == Role::TtlChanger {
         return ttl_changes::make_one(&broker, workload).await;
@@ -417,7 +428,7 @@ async fn play(
         Role::Administrator(_) => {
             administrator::run(connection, broker, workload, pipeline()).await
         }
-        Role::Backup | Role::Caretaker(_) | Role::TtlChanger => {
+        Role::Backup | Role::Caretaker(_) | Role::TtlChanger | Role::Converter => {
             unreachable!("it has no connection")
         }
     }

@@ -49,6 +49,8 @@ const BRANCHES: &[(&str, &str)] = &[
     ("consumer-timeout", "consumer timeout:"),
     ("hold-timeout", "waited longer than hold-timeout"),
     ("held-dead-letters", "failed to dead-letter messages"),
+    ("conversion", "converted a queue to a quorum queue"),
+    ("cancelled-conversion", "cancelled the conversion"),
     ("link-failure", "link failed"),
     ("link-held-up", "link is held up"),
 ];

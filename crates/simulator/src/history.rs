@@ -226,6 +226,8 @@ impl fmt::Display for Incarnation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum QueueStep {
     Created,
+    /// It becomes a quorum queue. Only the first node is recorded.
+    Converted,
     Deleted,
     Purging,
 }

@@ -25,13 +25,59 @@ struct Recorded {
     deleted: BTreeSet<(Incarnation, u64)>,
     /// By queue and entry id.
     messages: BTreeMap<(Incarnation, u64), MessageId>,
+    /// The copies of conversions that have replaced their sources.
+    switched: BTreeSet<QueueId>,
+    /// For each entry of a copy, the entry of the source that it continues.
+    continued: BTreeMap<(QueueId, u64), u64>,
 }
 
 static RECORDED: Shared<Recorded> = Shared::new(Recorded {
     queues: BTreeMap::new(),
     deleted: BTreeSet::new(),
     messages: BTreeMap::new(),
+    switched: BTreeSet::new(),
+    continued: BTreeMap::new(),
 });
+
+/// Marks the entries of a converted queue that its source never had, whose ids may equal the source's.
+const AFTER_SWITCH: u64 = 1 << 62;
+
+impl Recorded {
+    /// Translates an event of a conversion's copy to one of its source. The checks then see one queue and one
+    /// entry for each message, and so notice if the conversion loses, repeats or reorders it.
+    fn of_source<'a>(
+        &mut self,
+        (copy, source): (QueueId, Incarnation),
+        event: QueueEvent<'a>,
+    ) -> Option<QueueEvent<'a>> {
+        let continued = |entry: EntryId| self.continued.get(&(copy, entry.0)).copied();
+        let of = |entry: EntryId| EntryId(continued(entry).unwrap_or(entry.0 | AFTER_SWITCH));
+        Some(match event {
+            QueueEvent::Arrived(entry, body) => {
+                let mut of_source = self.messages.range((source, 0)..(source, AFTER_SWITCH));
+                let message = message_of(body);
+                // A message that arrives in the copy twice is recorded as a second entry.
+                let found = of_source.find(|(_, known)| **known == message);
+                let first = found.map(|((_, first), _)| *first).filter(|first| {
+                    let mut taken = self.continued.range((copy, 0)..=(copy, u64::MAX));
+                    taken.all(|((_, other), of)| of != first || *other == entry.0)
+                });
+                let Some(first) = first else {
+                    return Some(QueueEvent::Arrived(EntryId(entry.0 | AFTER_SWITCH), body));
+                };
+                self.continued.insert((copy, entry.0), first);
+                return None;
+            }
+            // Until the switch, a copy only repeats what has happened in its source.
+            _ if !self.switched.contains(&copy) => return None,
+            QueueEvent::Dispatched(entry, late) => QueueEvent::Dispatched(of(entry), late),
+            QueueEvent::Overflowed(entry) => QueueEvent::Overflowed(of(entry)),
+            QueueEvent::Died(entry, why) => QueueEvent::Died(of(entry), why),
+            QueueEvent::Removed(entry, why) => QueueEvent::Removed(of(entry), why),
+            other => other,
+        })
+    }
+}
 
 /// The observer of one node.
 #[derive(Debug)]
@@ -66,11 +112,19 @@ impl Observer {
             QueueEvent::RolledBack(body) => {
                 return Some(Event::RolledBack(node, message_of(body)));
             }
-            QueueEvent::Created { vhost, name } => Incarnation {
-                queue: self.queue_named(vhost, name)?,
-                id: id.0,
-            },
+            QueueEvent::Created { vhost, name } => {
+                let (queue, mut known) = (self.queue_named(vhost, name)?, recorded.queues.values());
+                let source = known.find(|known| queue == Queue::Converted && known.queue == queue);
+                source.copied().unwrap_or(Incarnation { queue, id: id.0 })
+            }
             _ => *recorded.queues.get(&key)?,
+        };
+        let event = match event {
+            // Nobody deletes that queue, so this is a source or a copy that is no longer needed.
+            QueueEvent::Deleted if queue.queue == Queue::Converted => return None,
+            QueueEvent::Created { .. } | QueueEvent::Replaced(_) => event,
+            _ if queue.id != id.0 => recorded.of_source((id, queue), event)?,
+            _ => event,
         };
         let of_queue = |step, is_new: bool| is_new.then_some(Event::Queue { node, queue, step });
         let (entry, step) = match event {
@@ -82,6 +136,9 @@ impl Observer {
             }
             QueueEvent::Deleted => {
                 return of_queue(QueueStep::Deleted, recorded.deleted.insert((queue, node)));
+            }
+            QueueEvent::Replaced(_) => {
+                return of_queue(QueueStep::Converted, recorded.switched.insert(id));
             }
             QueueEvent::RolledBack(_) => return None,
             QueueEvent::Purging => return of_queue(QueueStep::Purging, true),

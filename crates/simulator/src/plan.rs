@@ -44,6 +44,9 @@ const SICK_MINORITY_SHARE: f64 = 0.04;
 /// The share of the seeds without a scenario that change a TTL.
 const TTL_CHANGES_SHARE: f64 = 0.3;
 
+/// The share of the seeds that convert a queue, among those that have no scenario and lose no node's data.
+const CONVERSIONS_SHARE: f64 = 0.4;
+
 /// What makes a run costlier than the others. A run has at most one of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Load {
@@ -149,6 +152,9 @@ impl fmt::Display for Plan {
         }
         if self.changes_ttl {
             f.write_str("; TtlChanges")?;
+        }
+        if self.queues.contains(&Queue::Converted) {
+            f.write_str("; Conversion")?;
         }
         if let Some(scenario) = self.scenario {
             write!(f, "; scenario {scenario:?}")?;
@@ -307,6 +313,15 @@ impl Plan {
             && plan.queues.contains(&Queue::Backlog)
             && choices.chance(TTL_CHANGES_SHARE);
         failures::apply(&mut plan, choices);
+        // Until its switch, the queue has only one copy.
+        let keeps_queues = !plan.fault_kinds.iter().any(|kind| kind.may_lose_queues());
+        if keeps_queues
+            && !may_lose_data
+            && plan.scenario.is_none()
+            && choices.chance(CONVERSIONS_SHARE)
+        {
+            plan.queues.push(Queue::Converted);
+        }
         plan
     }
 

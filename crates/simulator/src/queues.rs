@@ -97,6 +97,9 @@ pub(crate) enum Queue {
     Reconnects,
     /// A durable classic queue.
     Classic,
+    /// A durable classic queue that an operator converts to a quorum queue. The checks keep treating it as a
+    /// classic one, but know where it is.
+    Converted,
     /// Has a delivery limit, and consumers that often requeue or reject.
     Retries,
     /// The at-least-once dead-letter target of `Retries`, and in the end the target of each `Source`.
@@ -220,6 +223,7 @@ impl Queue {
         matches!(
             self,
             Self::Classic
+                | Self::Converted
                 | Self::PlainClassic
                 | Self::ClassicResults
                 | Self::PurgedClassic
@@ -410,6 +414,7 @@ impl Queue {
             Self::Work => "work",
             Self::Reconnects => "reconnects",
             Self::Classic => "classic",
+            Self::Converted => "converted",
             Self::Retries => "retries",
             Self::DeadLetters => "dead-letters",
             Self::NoExchange => "no-exchange",
@@ -590,6 +595,7 @@ impl Queue {
             | Self::MaxLength
             | Self::Routed
             | Self::Retried
+            | Self::Converted
             | Self::Deduplicated => 2,
             _ if KEYED_QUEUES.contains(&self) => 2,
             _ => 1,

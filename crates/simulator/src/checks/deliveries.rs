@@ -15,6 +15,8 @@ const COMMITTED_AFTER: Duration = Duration::from_secs(1);
 /// 200 ms until the periodic check finds it, and then a commit, which takes up to 300 ms on the
 /// slowest links and disks.
 const RECORDED_AFTER: Duration = Duration::from_millis(500);
+/// How long a healthy cluster may take from the seal of a conversion to its switch.
+const SEALED_FOR: Duration = Duration::from_secs(2);
 /// A close that is answered within this time has not run into its timeout of three seconds.
 const PROMPT_CLOSE: Duration = Duration::from_millis(2_900);
 
@@ -90,7 +92,7 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             continue;
         };
         let holder = previous.entry.connection;
-        if is_duplicate(timeline, previous, next) {
+        if is_duplicate(timeline, previous, next) && !was_held_at_switch(timeline, previous, next) {
             let text = format!("was delivered again, although c{holder} held or had settled it");
             report(Check::Duplicate, &text);
         }
@@ -197,6 +199,22 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
         None => is_disturbed || timeline.connection(previous.entry).closing < to,
     };
     !is_explained && !timeline.may_predate(next.entry, from)
+}
+
+/// Returns whether the client may still have held the message when a conversion sealed its queue. It is then
+/// delivered again, with its flag.
+fn was_held_at_switch(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
+    let mut switches = timeline.queues.switches.iter();
+    let switch = switches.find(|(_, queue)| *queue == next.entry.queue);
+    switch.is_some_and(|&(at, _)| {
+        let is_settled_late = |settled: &Entry| {
+            at < settled.at + SEALED_FOR || timeline.faults_during(settled.at..at) > 0
+        };
+        next.redelivered
+            && previous.entry.at < at + COMMITTED_AFTER
+            && at < next.entry.at
+            && previous.settled.is_none_or(is_settled_late)
+    })
 }
 
 fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {

@@ -11,7 +11,9 @@ use broker_core::{MetadataChange, Refusal, VhostName};
 use tokio::sync::Notify;
 
 use super::connection::Connection;
-use super::{Role, Workload, backup, consumer, publisher, replies, requests, topology, worker};
+use super::{
+    Role, Workload, backup, consumer, conversions, publisher, replies, requests, topology, worker,
+};
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, Event, Request};
 use crate::plan::operations::{Act, GROUP, OTHER};
@@ -190,6 +192,8 @@ async fn perform(
             let id = QueueId(connection.resolve(queue).id);
             broker.retry_now(id).await.transpose()?;
         }
+        Act::Convert => conversions::request(&broker, queue).await?,
+        Act::CancelConversion => conversions::cancel(&broker, queue).await?,
         Act::Declare => topology::declare(connection, queue).await?,
         Act::FindRequester => replies::find_requester(connection, workload).await,
         Act::Bind => topology::bind(connection, KEY).await?,

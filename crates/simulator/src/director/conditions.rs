@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::admin::{GroupView, ReplicaStatus};
+use broker_core::metadata::ConversionPhase;
+use broker_core::settings::QueueKind;
 
+use crate::clients::conversions;
 use crate::cluster::Cluster;
 use crate::history::{self, CopyStep, Event, MessageId, Step};
 use crate::places;
@@ -60,6 +63,14 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             let messages = replica_on(cluster, machine, queue)?.messages;
             require("the number of messages", messages, count)
         }
+        Condition::Conversion(machine, phase) => {
+            let state = conversion_on(cluster, machine, queue)?;
+            require("its state", state, Some((QueueKind::Classic, phase)))
+        }
+        Condition::IsQuorum(machine) => {
+            let state = conversion_on(cluster, machine, queue)?;
+            require("its state", state, Some((QueueKind::Quorum, None)))
+        }
         Condition::Failover => {
             has_election_since_fault().ok_or_else(|| "no leader has been elected".to_owned())
         }
@@ -106,6 +117,16 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             (!is_cut_off(cluster, machine)?).ok_or_else(|| "the node is cut off".to_owned())
         }
     }
+}
+
+fn conversion_on(
+    cluster: &Cluster,
+    machine: Machine,
+    queue: Queue,
+) -> Result<Option<(QueueKind, Option<ConversionPhase>)>, String> {
+    cluster.query_machine(machine, move |broker| async move {
+        conversions::state_of(&broker, queue)
+    })
 }
 
 fn require<T: PartialEq + Debug>(subject: &str, actual: T, expected: T) -> Result<(), String> {

@@ -49,6 +49,9 @@ pub(crate) enum Act {
     /// Retries the messages now that wait after a failure.
     RetryNow,
     Declare,
+    /// Requests that the queue becomes a quorum queue, and does not wait for that.
+    Convert,
+    CancelConversion,
     /// Asks whether the latest requester of direct replies exists.
     FindRequester,
     Bind,

@@ -6,6 +6,7 @@
 
 mod acks;
 mod clocks;
+mod conversions;
 mod dead_letters;
 mod failed_writes;
 mod failures;
@@ -25,6 +26,8 @@ pub(super) mod sick_minority;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
+
+use broker_core::metadata::ConversionPhase;
 
 use super::operations::Act;
 use super::{Course, Fault, Machine, Plan, Shape};
@@ -78,6 +81,10 @@ pub(crate) enum Condition {
     Closes(usize),
     /// The machine's replica of it has this many messages, including unacknowledged ones.
     Messages(Machine, u64),
+    /// The machine knows it as a classic queue whose conversion is in this phase, or that has none.
+    Conversion(Machine, Option<ConversionPhase>),
+    /// The machine knows it as a quorum queue.
+    IsQuorum(Machine),
     /// The queues' group has elected a leader since the latest fault began.
     Failover,
     /// The first machine takes the second for the leader of that group.
@@ -160,6 +167,7 @@ pub(crate) fn all() -> Vec<Script> {
     [
         acks::all(),
         clocks::all(),
+        conversions::all(),
         dead_letters::all(),
         failed_writes::all(),
         failures::all(),

@@ -98,6 +98,8 @@ pub(in crate::checks) struct QueueLog {
     pub(in crate::checks) lifetimes: BTreeMap<Incarnation, Range<Duration>>,
     /// When a node deleted a queue.
     deletions: Vec<(Duration, Queue)>,
+    /// When the first node applied the switch of a conversion.
+    pub(in crate::checks) switches: Vec<(Duration, Queue)>,
     /// When a node began to purge a queue.
     pub(in crate::checks) purges: Vec<(Duration, u64, Incarnation)>,
     pub(in crate::checks) requests: Vec<ClientRequest>,
@@ -129,6 +131,7 @@ impl QueueLog {
                 let lifetime = self.lifetimes.entry(queue).or_insert(at..NEVER);
                 match step {
                     QueueStep::Created => {}
+                    QueueStep::Converted => self.switches.push((at, queue.queue)),
                     QueueStep::Deleted => {
                         lifetime.end = lifetime.end.min(at);
                         self.deletions.push((at, queue.queue));
