@@ -20,6 +20,7 @@ mod binding;
 mod change;
 mod change_size;
 mod control_exchange;
+mod conversion;
 mod default_dead_letters;
 mod epochs;
 mod event;
@@ -68,6 +69,9 @@ pub use change::{
     FileDefaults, FilePolicy, MetadataChange, QueueDeclaration, QueueDeleteReason, QueueDeletion,
 };
 pub use control_exchange::ControlExchange;
+pub use conversion::{
+    CONVERSIONS_MAX, Conversion, ConversionEvent, ConversionPhase, ConversionStep, QueueCopy,
+};
 pub use epochs::{Epoch, EpochChange};
 pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
@@ -175,6 +179,7 @@ pub struct Metadata {
     features: BTreeSet<Feature>,
     epochs: epochs::Epochs,
     files: file_objects::FileRecords,
+    conversions: conversion::Conversions,
     default_dead_letter_queues: BTreeSet<QueueId>,
     /// The end times of pauses, so that finding the due ones takes no pass over all queues.
     pause_ends: BTreeMap<QueueId, u64>,

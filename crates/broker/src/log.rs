@@ -15,6 +15,7 @@
 //! completes after everything staged before it.
 
 pub(crate) mod completion;
+pub(crate) mod corrections;
 pub(crate) mod leadership;
 mod pending_removals;
 pub(crate) mod republish_progress;

@@ -60,6 +60,7 @@ impl Metadata {
     ) -> Result<MetadataOutcome> {
         let mut events = Vec::new();
         self.dispatch_change(change, author, &mut events)?;
+        self.end_conversions_of_deleted(&mut events);
         self.forget_file_objects(&events);
         if !events.is_empty() {
             self.version += 1;
@@ -134,6 +135,7 @@ impl Metadata {
             C::ReplaceFilePolicies { policies, defaults } => {
                 self.check_file_policies(policies, defaults)
             }
+            C::ConvertQueues { step } => self.check_conversion_step(step),
             C::ApplyFiles(_) | C::Import { .. } => self.apply_to_copy(change, None).map(drop),
             C::SetParameter {
                 component,
@@ -290,6 +292,7 @@ impl Metadata {
             | C::ClearGlobalParameter { .. } => self.apply_policy_change(change, events),
             C::ApplyFiles(files) => self.apply_files(files, events),
             C::Import { changes, author } => self.apply_parts(changes, author.as_ref(), events),
+            C::ConvertQueues { step } => self.apply_conversion_step(step, events),
             C::DeclareExchange { .. }
             | C::CreateEventExchange { .. }
             | C::DeleteExchange { .. }

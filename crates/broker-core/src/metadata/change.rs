@@ -255,6 +255,8 @@ pub enum MetadataChange {
         queue: QueueName,
         sets: Vec<Table>,
     },
+    /// Takes a step in the conversion of classic queues to quorum queues.
+    ConvertQueues { step: super::ConversionStep },
     /// Deletes the exclusive queues of a closed connection.
     EndConnection { connection: ConnectionId },
     /// Deletes the queues that do not survive a restart, on one node or, with `None`, on all. That

@@ -157,6 +157,11 @@ pub enum MetadataEvent {
     QueueArgumentsChanged { record: Arc<QueueRecord> },
     /// Only the earlier arguments of a queue were replaced.
     EarlierArgumentsChanged { record: Arc<QueueRecord> },
+    /// The conversion of a queue has taken a step.
+    ConversionChanged {
+        record: Arc<QueueRecord>,
+        change: super::ConversionEvent,
+    },
     /// A queue was deleted.
     QueueDeleted {
         record: Arc<QueueRecord>,

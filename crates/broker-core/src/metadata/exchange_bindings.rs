@@ -160,6 +160,30 @@ impl Exchange {
             .insert(identity, OutgoingBinding { binding, sequence });
     }
 
+    /// Gives a binding another target with the same name. Every key keeps its destination.
+    pub(super) fn retarget(
+        &mut self,
+        binding: &Arc<Binding>,
+        (from, to): (BindingTarget, BindingTarget),
+    ) {
+        let earlier = identity(from, binding.key.clone(), &binding.arguments);
+        let Some(sequence) = self.outgoing.get(&earlier).map(|found| found.sequence) else {
+            return;
+        };
+        self.remove_binding(from, binding);
+        self.add_binding(to, binding.clone(), sequence);
+        // These tables must get their bindings oldest first.
+        if let ExchangeKind::ConsistentHash | ExchangeKind::Headers = self.routing_kind {
+            let mut all = Vec::from_iter(&self.outgoing);
+            all.sort_unstable_by_key(|(_, outgoing)| outgoing.sequence);
+            self.table = RoutingTable::new(self.routing_kind, &self.record.arguments);
+            for (identity, OutgoingBinding { binding, sequence }) in all {
+                self.table
+                    .bind(table_binding(binding, identity.target, *sequence));
+            }
+        }
+    }
+
     pub(super) fn remove_binding(&mut self, target: BindingTarget, binding: &Binding) {
         let identity = identity(target, binding.key.clone(), &binding.arguments);
         if let Some(outgoing) = self.outgoing.remove(&identity) {

@@ -149,14 +149,15 @@ impl Metadata {
             && !record.paused
             && record.name.as_str() != DEFAULT_DEAD_LETTER_QUEUE
             && record.arguments.len() == usize::from(record.arguments.contains_key(QUEUE_TYPE));
-        match (is_plain, record.kind) {
+        let settings = match (is_plain, record.kind) {
             (true, QueueKind::Classic) => self.default_settings.classic.clone(),
             (true, QueueKind::Quorum) => self.default_settings.quorum.clone(),
             (true, QueueKind::Stream) | (false, _) => Arc::new(QueueSettings {
                 paused: record.paused,
                 ..self.effective_settings_of(vhost, record).settings
             }),
-        }
+        };
+        self.with_conversion_phase(record.id, settings)
     }
 
     fn effective_settings_of(&self, vhost: &Vhost, record: &QueueRecord) -> EffectiveSettings {

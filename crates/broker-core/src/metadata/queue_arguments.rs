@@ -17,6 +17,7 @@ use crate::internal_purpose::INTERNAL_PURPOSE;
 use crate::names::{QueueName, VhostName};
 use crate::refusal::{Refusal, Result};
 use crate::setting_table::{self, rows};
+use crate::settings::QueueKind;
 use crate::spelling::nearest_word;
 
 /// The most earlier sets of arguments that a queue accepts. A further change ends the oldest.
@@ -79,7 +80,12 @@ impl Metadata {
             );
             return Err(refusal(current, why));
         }
-        let typed = sets.iter().map(|own| with_type(own, current.kind).into());
+        // A converted queue accepts the sets that it had as a classic one.
+        let kind_of = |set: &Table| match set.get(QUEUE_TYPE).and_then(Value::as_str) {
+            Some("classic") if current.kind == QueueKind::Quorum => QueueKind::Classic,
+            _ => current.kind,
+        };
+        let typed = sets.iter().map(|set| with_type(set, kind_of(set)).into());
         Ok(QueueRecord {
             earlier_arguments: typed.collect(),
             ..QueueRecord::clone(current)

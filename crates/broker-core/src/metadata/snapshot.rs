@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Feature;
+use super::conversion::Conversions;
 use super::epochs::Epochs;
 use super::file_objects::FileRecords;
 use super::migrate::UpgradedRules;
@@ -51,6 +52,8 @@ pub struct MetadataSnapshot {
     epochs: Epochs,
     #[serde(skip_serializing_if = "FileRecords::is_unused")]
     files: FileRecords,
+    #[serde(skip_serializing_if = "Conversions::is_unused")]
+    conversions: Conversions,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -184,6 +187,7 @@ impl Metadata {
             features: self.features.clone(),
             epochs: self.epochs.clone(),
             files: self.files.clone(),
+            conversions: self.conversions.clone(),
         })
     }
 
@@ -198,6 +202,7 @@ impl Metadata {
             features: snapshot.features,
             epochs: snapshot.epochs,
             files: snapshot.files,
+            conversions: snapshot.conversions,
             membership: snapshot.roster,
             replica_groups: snapshot.replica_groups,
             next_queue_id: snapshot.next_queue,

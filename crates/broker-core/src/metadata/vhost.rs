@@ -300,6 +300,21 @@ impl Vhost {
         self.put_queue(record);
     }
 
+    /// Removes a queue, and keeps its bindings for the one with this id, which must take its name next.
+    pub(super) fn pass_bindings(&mut self, source: &QueueRecord, to: QueueId) {
+        self.queues.remove(source.name.as_str());
+        self.objects.remove(ObjectKind::Queue, queue_bytes(source));
+        let Some(incoming) = self.queue_bindings.remove(&source.id) else {
+            return;
+        };
+        let targets = (BindingTarget::Queue(source.id), BindingTarget::Queue(to));
+        for bound in &incoming {
+            self.exchange_at_mut(bound.source)
+                .retarget(&bound.binding, targets);
+        }
+        self.queue_bindings.insert(to, incoming);
+    }
+
     /// Removes a queue and its bindings. Returns the bindings, oldest first.
     pub(super) fn remove_queue(&mut self, name: &str) -> Vec<Arc<Binding>> {
         let Some(record) = self.queues.remove(name) else {

@@ -75,6 +75,14 @@ impl ClusterHooks for Replication {
         self.leader_client.attachments().cancel_all(queue);
     }
 
+    fn move_attached(&self, source: &Queue, converted: &Arc<Queue>) {
+        self.leader_client.move_attached(source, converted);
+    }
+
+    fn awaits_answer_for(&self, queue: QueueId) -> bool {
+        self.batch_sender.awaits_answer_for(queue)
+    }
+
     fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<ConsumerId, 4> {
         self.leader_client.attachments().of_channel(channel)
     }
@@ -191,8 +199,8 @@ impl PeerEvents for Replication {
         self.local.options.node_timeout
     }
 
-    fn consumer_removed(&self, queue: &Queue, consumer: ConsumerId) {
-        self.leader_client.remove_attachment(queue, consumer);
+    fn consumer_removed(&self, consumer: ConsumerId) {
+        self.leader_client.remove_attachment(consumer);
     }
 
     fn consumer_activated(&self, queue: QueueId, consumer: Option<ConsumerId>) {

@@ -1,6 +1,6 @@
 //! Tells subscribers which part of the topology has changed, so that they need not scan all of it.
 
-use broker_core::metadata::MetadataEvent;
+use broker_core::metadata::{ConversionEvent, MetadataEvent};
 use broker_core::{ExchangeName, QueueName, VhostName};
 use tokio::sync::broadcast;
 
@@ -11,7 +11,7 @@ const CHANGES_BUFFERED_MAX: usize = 4_096;
 /// The part of the topology that has changed. The metadata has its new state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum TopologyChange {
-    /// A queue was declared or deleted.
+    /// A queue was declared, converted or deleted.
     Queue(VhostName, QueueName),
     /// An exchange was declared or deleted.
     Exchange(VhostName, ExchangeName),
@@ -30,6 +30,10 @@ impl TopologyChange {
             E::QueueDeclared {
                 record,
                 created: true,
+            }
+            | E::ConversionChanged {
+                record,
+                change: ConversionEvent::Switched { .. },
             }
             | E::QueueDeleted { record, .. } => {
                 Self::Queue(record.vhost.clone(), record.name.clone())

@@ -4,6 +4,7 @@
 //! that is. When the leader changes or the session with it ends, the consumer is attached again
 //! together with its unacknowledged deliveries, so that its acks stay valid (`reattach`).
 
+mod conversion;
 mod deliver;
 mod prefetch;
 mod reattach;
@@ -302,16 +303,19 @@ impl LeaderClient {
         Ok(leader)
     }
 
-    pub(in crate::replication) fn remove_attachment(&self, queue: &Queue, consumer: ConsumerId) {
+    pub(in crate::replication) fn remove_attachment(&self, consumer: ConsumerId) {
         self.flush_receipts();
         match self
             .attachments
             .remove(consumer)
-            .map(|attachment| attachment.attached_to)
+            .map(|attachment| (attachment.attached_to, attachment.queue))
         {
-            Some(Some(at)) if at != self.local.me() => self.send_cancel(at, queue, consumer),
-            Some(None) => self.cancel_unanswered_attach(queue, consumer),
-            Some(Some(_)) | None => {}
+            // A conversion may have given the consumer another queue than its channel knows.
+            Some((Some(at), current)) if at != self.local.me() => {
+                self.send_cancel(at, &current, consumer)
+            }
+            Some((None, current)) => self.cancel_unanswered_attach(&current, consumer),
+            Some((Some(_), _)) | None => {}
         }
     }
 

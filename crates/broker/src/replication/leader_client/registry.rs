@@ -60,6 +60,18 @@ impl Attachments {
         Some(attachment)
     }
 
+    /// Lists a consumer under another queue. Call it while its attachment is locked.
+    pub(super) fn reindex(
+        &self,
+        (channel, consumer): (ChannelId, ConsumerId),
+        from: QueueId,
+        to: QueueId,
+    ) {
+        let mut index = self.by_queue.write();
+        index.remove(&(from, channel, consumer));
+        index.insert((to, channel, consumer));
+    }
+
     pub(in crate::replication) fn set_active(&self, queue: QueueId, consumer: Option<ConsumerId>) {
         match consumer {
             Some(consumer) => drop(self.active.insert(queue, consumer)),

@@ -156,7 +156,7 @@ impl MessageRun<'_> {
                 .for_each(|position| receipt.reject_as_lost(position));
             return;
         }
-        let route = Route::of(self.target_ids().filter_map(|id| context.queue(id)));
+        let route = Route::of(self.target_ids().filter_map(|id| engine.target_of_peer(id)));
         receipt.add_limited_queues(&route);
         if route.queues().count() < self.target_ids().len() {
             self.record_deleted_queues(local, receipt);
@@ -172,9 +172,7 @@ impl MessageRun<'_> {
                 logged: is_logged(group, &self.meta),
             };
             let completions = self.positions().map(completion);
-            context
-                .groups
-                .publish(group, &context.write_backlog, &command, completions);
+            engine.stage(group, &command, completions);
             return;
         }
         let route = Arc::new(route);

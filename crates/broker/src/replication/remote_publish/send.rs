@@ -20,7 +20,7 @@ use cluster::{
 use parking_lot::{Mutex, RwLock};
 
 use crate::base::clock;
-use crate::format::batch::{BatchCommand, BatchCommands, message_bytes};
+use crate::format::batch::{BatchCommand, BatchCommands, message_bytes, publish_targets};
 use crate::format::outcome::LOST;
 use crate::log::completion::Completion;
 use crate::log::remote_group_id;
@@ -191,6 +191,14 @@ impl BatchSender {
         self.give_up_batches(has_restarted, |number, batch| {
             batch.group.to == node && (number < end || !batch.is_sent)
         });
+    }
+
+    /// Returns whether a pending batch has a message for this queue.
+    pub(in crate::replication) fn awaits_answer_for(&self, queue: QueueId) -> bool {
+        let waiting = self.waiting.lock();
+        waiting.values().any(|batch| {
+            publish_targets(&batch.payload).any(|targets| targets.iter().any(|id| id == queue.0))
+        })
     }
 
     /// Gives up the batches that could not be sent. Called on each tick.

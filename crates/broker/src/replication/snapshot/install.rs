@@ -62,6 +62,7 @@ pub(in crate::replication) fn install_metadata(
     context.follow_metadata(&engine.metadata.read());
     on_restored();
     let left = declare_missing(&snapshots.local);
+    engine.follow_conversions();
     let next = engine.metadata.read().next_queue_id();
     engine.mark_queues_known_below(next.0);
     snapshots.early_batches.discard_below(next);
@@ -120,7 +121,8 @@ fn update_tenants(local: &LocalNode, before: HashSet<Tenant>) {
 /// Returns the ids of all queues that should exist.
 fn declare_missing(local: &LocalNode) -> HashSet<QueueId> {
     let engine = &local.engine;
-    let records: Vec<_> = engine.metadata.read().queues().cloned().collect();
+    let mut records: Vec<_> = engine.metadata.read().queues().cloned().collect();
+    records.extend(engine.metadata.read().conversion_copies());
     let delaying = delayed::exchanges(&engine.metadata.read());
     let (known, missing): (Vec<_>, Vec<_>) = records
         .iter()

@@ -569,8 +569,8 @@ impl Channel {
 
     pub(super) fn live_queue(&self, record: &QueueRecord) -> Result<Arc<Queue>, Refusal> {
         self.node
-            .context()
-            .queue(record.id)
+            .engine
+            .queue_or_replacement(record.id)
             .ok_or_else(|| Refusal::QueueNotFound {
                 queue: record.name.clone(),
                 vhost: record.vhost.clone(),
