@@ -11,6 +11,7 @@ mod plan;
 mod prune;
 mod references;
 mod sets;
+mod type_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -71,6 +72,9 @@ pub struct DesiredObjects {
     /// The queues that get the arguments of the files even if they exist with others.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub changeable_queues: Vec<FileObject>,
+    /// The queues that are converted to quorum queues if they exist as classic ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub convertible_queues: Vec<FileObject>,
     /// The name of the set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<SetName>,
@@ -128,7 +132,14 @@ impl DesiredState {
             match (object, vhost) {
                 (FileObject::Queue(_, name), Some(vhost)) => vhost
                     .queue(name.as_str())
-                    .map(|own| (own.id, PolicyValue::from(&*own.arguments).to_string()))
+                    .map(|queue| {
+                        let conversion = metadata.conversion_of(queue.id);
+                        (
+                            queue.id,
+                            PolicyValue::from(&*queue.arguments).to_string(),
+                            conversion.map(|found| found.failure.is_some()),
+                        )
+                    })
                     .hash(&mut hasher),
                 (FileObject::Exchange(_, name), Some(vhost)) => {
                     let record = vhost.exchange(name.as_str()).map(|own| own.record());

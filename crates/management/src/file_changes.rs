@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use auth::{HashedPassword, HashingAlgorithm};
 use broker::{Broker, FILE_REVISIONS_PREFIX};
-use broker_core::consequences::{self, Effect, Losses, Transition, Warning};
+use broker_core::consequences::{self, Effect, Losses, PlannedConversion, Transition, Warning};
 use broker_core::definitions::{ImportError, ImportNote, ImportedObject};
 use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
 use broker_core::metadata::{FileOwner, Metadata, MetadataChange, QueueId};
@@ -86,6 +86,8 @@ impl PlannedFiles {
         warnings.extend(state.warnings_about_other_sets(&plan.after, owner, &plan.policies));
         let mut rendered = Vec::from_iter(plan.doubtful.iter().map(doubtful_removal));
         rendered.extend(render::consequences(&found, &warnings, &accepted));
+        let conversions = consequences::requested_conversions(&before, &plan.after);
+        rendered.extend(conversions.iter().flat_map(conversion_differences));
         let losses = found
             .iter()
             .filter(|found| found.loss().is_some_and(|loss| !accepted.contains(&loss)));
@@ -169,6 +171,23 @@ fn doubtful_removal(note: &ImportNote) -> Consequence {
         is_loss: true,
         ..Consequence::default()
     }
+}
+
+/// Lists how a queue behaves differently after its conversion.
+fn conversion_differences(planned: &PlannedConversion) -> Vec<Consequence> {
+    let (vhost, queue) = (&planned.vhost, &planned.queue);
+    let differences = planned.outcome.iter().flatten();
+    let described = differences.map(|difference| Consequence {
+        kind: ResourceKind::Queue.to_string(),
+        vhost: vhost.to_string(),
+        name: queue.to_string(),
+        text: format!(
+            "queue '{queue}' in vhost '{vhost}' becomes a quorum queue: {}",
+            difference.text
+        ),
+        ..Consequence::default()
+    });
+    described.collect()
 }
 
 fn deleted_empty_queue(found: &consequences::Consequence, before: &Metadata) -> Option<QueueId> {

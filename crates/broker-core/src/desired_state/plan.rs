@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::sets::has_fields;
+use super::type_changes::{self, TypeChange};
 use super::{DesiredState, displaced, entries, has_only_name, prune};
 use crate::definitions::{
     Definitions, ImportError, ImportNote, ImportProgress, ImportedObject, ParameterDefinition,
-    PolicyDefinition, UserDefinition, VhostDefinition,
+    PolicyDefinition, QueueDefinition, UserDefinition, VhostDefinition,
 };
 use crate::metadata::{
     Destination, EntryState, Feature, FileChanges, FileDefaults, FileObject, FileOwner, FilePolicy,
@@ -73,12 +74,19 @@ pub(super) struct Planner {
     /// Those of them that have had an entry until now.
     pub(super) left: Vec<FileObject>,
     pub(super) doubtful: Vec<ImportNote>,
+    /// The queues that exist with another type than the files give them. `type_changes` plans these.
+    retyped: BTreeSet<FileObject>,
     progress: ImportProgress,
     changes: Vec<MetadataChange>,
     events: Vec<MetadataEvent>,
 }
 
 impl Planner {
+    fn is_retyped(&self, queue: &QueueDefinition) -> bool {
+        let object = |vhost| FileObject::Queue(vhost, queue.name.clone());
+        (queue.vhost.clone()).is_some_and(|vhost| self.retyped.contains(&object(vhost)))
+    }
+
     /// Applies a change to the copy, and keeps it if it has an effect.
     pub(super) fn add(&mut self, change: MetadataChange) -> Result<(), Box<ImportError>> {
         if let Some(events) = self.progress.simulate(&change, &mut self.after)? {
@@ -104,8 +112,10 @@ impl DesiredState {
     ) -> Result<FilePlan, Box<ImportError>> {
         self.check_set(metadata).map_err(unnamed_error)?;
         let (named, set) = (self.named_objects(), self.set_id(owner));
+        let conversions = self.type_changes(metadata);
         let mut planner = Planner {
             after: metadata.clone(),
+            retyped: conversions.iter().map(TypeChange::queue).collect(),
             kept: Vec::new(),
             removed: Vec::new(),
             spared: BTreeSet::new(),
@@ -120,6 +130,9 @@ impl DesiredState {
         self.change_arguments(&mut planner)?;
         let mut definitions = self.definitions_for(&planner.after, owner, hash);
         let waiting = self.take_waiting_bindings(&mut definitions, &planner.after);
+        if let Some(queues) = &mut definitions.queues {
+            queues.retain(|queue| !planner.is_retyped(queue));
+        }
         let import = definitions.plan(&planner.after).map_err(unnamed_error)?;
         planner.kept.extend(waiting.iter().cloned());
         planner.kept.extend(import.report.skipped);
@@ -151,6 +164,11 @@ impl DesiredState {
             }
             planner.add(change)?;
         }
+        // The new policies may decide whether a queue can be converted.
+        let mut converted = Vec::new();
+        for change in &conversions {
+            converted.extend(change.plan(&mut planner)?);
+        }
         let notes = displaced::notes(&self.policies, &planner.after);
         planner.kept.extend(notes);
         let notes = displaced::additive_notes(self, &planner.after);
@@ -159,10 +177,11 @@ impl DesiredState {
             planner.add(change)?;
         }
         let adopted = self.adopted(&named, metadata, owner);
-        Ok(FilePlan {
-            waiting,
-            ..planner.finish(self, metadata, &set, (named, adopted))
-        })
+        let mut plan = planner.finish(self, metadata, &set, (named, adopted));
+        for change in converted {
+            type_changes::add_to(&mut plan.objects, change);
+        }
+        Ok(FilePlan { waiting, ..plan })
     }
 
     fn check_set(&self, metadata: &Metadata) -> Result<(), Refusal> {
@@ -178,14 +197,17 @@ impl DesiredState {
         Ok(())
     }
 
-    /// Gives the existing queues that ask for it the arguments of the files.
+    /// Gives the existing queues that ask for it the arguments of the files, unless their type differs.
     fn change_arguments(&self, planner: &mut Planner) -> Result<(), Box<ImportError>> {
         let objects = &self.objects;
         let changeable = BTreeSet::from_iter(&objects.changeable_queues);
         for queue in objects.definitions.queues.iter().flatten() {
             let Some(vhost) = &queue.vhost else { continue };
             let object = FileObject::Queue(vhost.clone(), queue.name.clone());
-            if changeable.contains(&object) && planner.after.has_object(&object) {
+            if changeable.contains(&object)
+                && !planner.is_retyped(queue)
+                && planner.after.has_object(&object)
+            {
                 let what = format_args!("the argument table of queue '{}'", queue.name);
                 planner.add(MetadataChange::SetQueueArguments {
                     arguments: value_checks::table_of(&queue.arguments, what)

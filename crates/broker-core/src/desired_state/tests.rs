@@ -1,6 +1,7 @@
 //! Tests of planning, pruning and consent, on files that are given as JSON.
 
 mod sets;
+mod type_changes;
 
 use serde_json::{Value, json};
 

@@ -37,6 +37,20 @@ impl Caller {
         }
     }
 
+    /// Fails unless the caller may convert the queue to a quorum queue with the settings `after`.
+    pub(crate) async fn authorize_conversion(
+        &self,
+        api: &Api,
+        queue: &QueueRecord,
+        after: &QueueSettings,
+    ) -> Result<()> {
+        let operation = Operation::QueueConfigure {
+            queue: queue.name.as_str(),
+        };
+        self.authorize(api, &queue.vhost, &operation).await?;
+        self.authorize_settings(api, queue, after).await
+    }
+
     /// Fails unless the caller may send messages to the exchange, with the key if one is given.
     pub(crate) async fn authorize_route(
         &self,

@@ -66,12 +66,13 @@ pub(super) const EXCHANGE_KEYS: [&str; 7] = [
     "arguments",
     EXTERNAL,
 ];
-pub(super) const QUEUE_KEYS: [&str; 6] = [
+pub(super) const QUEUE_KEYS: [&str; 7] = [
     "name",
     "type",
     "auto_delete",
     "arguments",
     "change_arguments",
+    "change_type",
     EXTERNAL,
 ];
 /// Marks an exchange, a queue or an upstream that others declare.
@@ -554,6 +555,22 @@ impl Reader<'_> {
         if self.optional_flag(entry, "change_arguments") == Some(true) {
             self.objects()
                 .changeable_queues
+                .push(FileObject::Queue(vhost.clone(), name.clone()));
+        }
+        if self.optional_flag(entry, "change_type") == Some(true) {
+            let quorum = PolicyValue::text(QueueKind::Quorum.name());
+            let names_quorum = |(name, value): &(Box<str>, PolicyValue)| {
+                &**name == arguments::QUEUE_TYPE && *value == quorum
+            };
+            if !given.iter().any(names_quorum) {
+                self.refuse(
+                    &entry.path,
+                    "change_type only converts a classic queue to a quorum queue; add `type: quorum`, \
+                     or remove the key",
+                );
+            }
+            self.objects()
+                .convertible_queues
                 .push(FileObject::Queue(vhost.clone(), name.clone()));
         }
         let own = QueueDefinition {

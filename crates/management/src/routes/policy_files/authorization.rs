@@ -10,7 +10,9 @@ use broker::FILE_REVISIONS_PREFIX;
 use broker_core::definitions::{Definitions, ImportedObject};
 use broker_core::desired_state::{DesiredState, FilePlan, Policymaker, has_only_name};
 use broker_core::link_keys::{SHOVEL, UPSTREAM};
-use broker_core::metadata::{FileObject, FileOwner, Metadata, MetadataChange, SetId};
+use broker_core::metadata::{
+    ConversionStep, FileObject, FileOwner, Metadata, MetadataChange, SetId,
+};
 use broker_core::permission::Operation;
 use broker_core::policy::PolicyScope;
 use broker_core::refusal::Permission;
@@ -344,6 +346,17 @@ async fn authorize_change(
                     queue: queue.as_str(),
                 },
             )
+        }
+        C::ConvertQueues {
+            step: ConversionStep::Request { vhost, queues },
+        } => {
+            for queue in queues {
+                let record = after.vhost(vhost)?.queue(queue.as_str());
+                let record = record.ok_or(ApiError::ObjectNotFound)?;
+                let settings = after.as_converted(record).settings;
+                caller.authorize_conversion(api, record, &settings).await?;
+            }
+            return Ok(());
         }
         C::Bind {
             vhost,

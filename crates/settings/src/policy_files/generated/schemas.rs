@@ -106,6 +106,7 @@ fn common(key: &str) -> Value {
         | "adopt"
         | "additive"
         | "change_arguments"
+        | "change_type"
         | "external"
         | "protected_from_deletion" => {
             json!({"type": "boolean"})
