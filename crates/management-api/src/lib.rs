@@ -10,6 +10,7 @@ mod balance;
 mod client;
 mod cluster;
 mod consequence;
+mod conversion;
 mod dead_letter;
 pub mod definitions;
 mod diagnostics;
@@ -62,6 +63,9 @@ pub use cluster::{
     SampleRetentionPolicies,
 };
 pub use consequence::{ChangePreview, ConsentNeeded, Consequence};
+pub use conversion::{
+    Conversion, ConversionDifference, ConversionReport, ConvertedQueue, RefusedConversion,
+};
 pub use dead_letter::{
     DEFAULT_DEAD_LETTER_QUEUE, DeathGroup, DeathSummary, DeliveryAttempt, MessageDeath,
 };

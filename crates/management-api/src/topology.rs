@@ -111,6 +111,10 @@ pub struct Queue {
     /// queue is requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier_arguments: Vec<Value>,
+    /// The phase of its conversion to a quorum queue, if it has one; only when a single queue is
+    /// requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<String>,
 }
 
 /// Reads the statistics among a queue's remaining fields. Each has a default, so a queue without

@@ -14,6 +14,7 @@ mod change;
 pub(crate) mod clients;
 mod cluster;
 pub(crate) mod consumers;
+mod conversions;
 mod definitions;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
@@ -90,6 +91,7 @@ fn all() -> RouteTable {
         .merge(federation::paths())
         .merge(exchanges::paths())
         .merge(queue_changes::paths())
+        .merge(conversions::paths())
         .merge(queues::paths())
         .merge(cluster::paths())
         .merge(groups::paths())

@@ -57,6 +57,8 @@ fn additive_policy(policy: &Policy) -> AdditivePolicy {
 pub(crate) fn queue_details(api: &Api, record: &QueueRecord, mut details: Queue) -> Queue {
     let earlier = record.earlier_arguments.iter();
     details.earlier_arguments = earlier.map(|own| super::table(own)).collect();
+    details.conversion = (api.broker().metadata().conversion_of(record.id))
+        .map(|conversion| conversion.phase.name().to_owned());
     if !record.additive_policies.is_empty() {
         let merged = api.broker().metadata().queue_policy_definition(record);
         let sources = merged

@@ -16,7 +16,7 @@ use crate::state::Api;
 pub(super) const LISTED_DEFAULT: usize = 100;
 
 /// Each draft has two copies of the metadata, so only a few exist at a time.
-static DRAFTS: Semaphore = Semaphore::const_new(8);
+pub(super) static DRAFTS: Semaphore = Semaphore::const_new(8);
 
 /// A change of the metadata that has been made on a copy.
 pub(super) struct Draft {
