@@ -27,6 +27,7 @@ pub(crate) mod publisher;
 pub(crate) mod purge;
 pub(crate) mod queue;
 mod queue_changes;
+mod queue_conversion;
 pub(crate) mod redrive;
 pub(crate) mod route;
 pub(crate) mod scrub;

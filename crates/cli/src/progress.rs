@@ -25,6 +25,15 @@ pub(crate) fn bytes(total: u64, what: &str, quiet: bool) -> ProgressBar {
     bar
 }
 
+/// Returns a progress bar that shows a percentage of `total` steps, and its message below.
+pub(crate) fn share(total: u64, quiet: bool) -> ProgressBar {
+    let bar = bar(total, "", quiet);
+    if let Ok(style) = ProgressStyle::with_template("{wide_bar} {percent}% {elapsed}\n{wide_msg}") {
+        bar.set_style(style);
+    }
+    bar
+}
+
 fn target(quiet: bool) -> ProgressDrawTarget {
     // `indicatif` draws nothing if standard error is not a terminal.
     if quiet {

@@ -68,13 +68,14 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 26] = [
+const OTHERS: [(&str, &str, i32); 28] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
     ("sluicectl peek", "orders", 0),
     ("sluicectl peek --unacked", "orders", 0),
     ("sluicectl policy why", "orders", 0),
+    ("sluicectl queue convert --dry-run", "low", 0),
     (
         "sluicectl queue set-arguments --dry-run",
         "--arg x-max-length=1 orders",
@@ -94,6 +95,7 @@ const OTHERS: [(&str, &str, i32); 26] = [
     ("sluicectl federation restart", "", 64),
     ("sluicectl move", "", 64),
     ("sluicectl policy accept", "", 64),
+    ("sluicectl queue convert", "", 64),
     ("sluicectl queue end-override", "", 64),
     ("sluicectl shovel resume", "", 64),
     ("sluicectl transfer_leadership", "", 64),

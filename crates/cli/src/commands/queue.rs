@@ -48,6 +48,8 @@ pub(crate) enum Queue {
     SetArguments(queue_changes::SetArguments),
     /// Stop accepting declarations with a queue's earlier arguments.
     EndEarlierArguments(queue_changes::EndEarlierArguments),
+    /// Turn a classic queue into a quorum queue while its clients keep running.
+    Convert(super::queue_conversion::Convert),
     /// List the named offsets of a stream with their lag.
     Offsets(QueueArgument),
     /// Delete a named offset of a stream. The next consumer with its name starts anew.
@@ -110,6 +112,7 @@ impl Queue {
             Self::EndOverride(change) => change.run(context),
             Self::SetArguments(change) => change.run(context),
             Self::EndEarlierArguments(change) => change.run(context),
+            Self::Convert(conversion) => conversion.run(context),
             Self::Offsets(queue) => {
                 let offsets = queue.fetch(context, "offsets")?;
                 let rows = elements(&offsets);

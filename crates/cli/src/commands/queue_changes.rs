@@ -16,7 +16,7 @@ use crate::failure::{EX_DATAERR, Failure, Result};
 pub(crate) struct Consent {
     /// Show what would change, and what that does to messages, without changing anything.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     accept_loss: AcceptLoss,
 }
@@ -141,15 +141,15 @@ impl EndEarlierArguments {
 }
 
 impl Consent {
-    /// Sends a change, and prints its plan. `what` describes it, starting with a verb.
-    fn send(
+    /// Sends a change, and returns its plan. `what` describes it, starting with a verb.
+    pub(super) fn request(
         &self,
         context: &CommandContext,
         method: &str,
         path: &str,
         body: Option<&Value>,
         what: &str,
-    ) -> Result<()> {
+    ) -> Result<Value> {
         let path = format!("{path}?dry_run={}", self.dry_run);
         let path = self.accept_loss.add_to(context, &path);
         let answer = context.client()?.send(method, &path, body);
@@ -158,12 +158,25 @@ impl Consent {
                 Failure::from(error).while_doing(&format!("{what} in vhost '{}'", context.vhost()))
             })
         })?;
+        Ok(answer.json)
+    }
+
+    /// Like [`Self::request`], and prints the plan.
+    fn send(
+        &self,
+        context: &CommandContext,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+        what: &str,
+    ) -> Result<()> {
+        let answer = self.request(context, method, path, body, what)?;
         let outcome = if self.dry_run {
             "dry run, nothing was changed"
         } else {
             "done"
         };
-        context.print_response(&answer.json, |plan: &PolicyPlan| {
+        context.print_response(&answer, |plan: &PolicyPlan| {
             let lines = plan_lines(plan)
                 .into_iter()
                 .map(|line| format!("  {line}\n"));

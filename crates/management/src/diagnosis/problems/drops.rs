@@ -171,8 +171,8 @@ fn remedy(drops: &Drops, reason: RemovalReason) -> String {
              or raise the capacity or hold-timeout"
         }
         RemovalReason::QueueUnreachable if is_classic => {
-            "start the queue's node, and use a quorum queue or publisher confirms, or keep the \
-             default dead-letter queue on"
+            "start the queue's node, and make it a quorum queue with `sluicectl queue convert`, use \
+             publisher confirms, or keep the default dead-letter queue on"
         }
         RemovalReason::QueueUnreachable => {
             "keep a majority of the queue's nodes running, and use publisher confirms or keep the \

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use broker::admin::DifferingDeclaration;
 use broker_core::metadata::{Metadata, MetadataChange, QueueRecord};
 use broker_core::policy_value::PolicyValue;
+use broker_core::settings::QueueKind;
 use broker_core::{Refusal, arguments, setting_table};
 use management_api::risk_checks::{queue_command, quoted};
 use serde_json::json;
@@ -103,14 +104,23 @@ fn still_refused(
         && *key != *arguments::QUEUE_TYPE
         && metadata.check(&change).is_ok();
     // People paste advice unread, and the client may be the one that is wrong.
-    let command = format!("sluicectl queue set-arguments --dry-run{options}");
+    let command = if is_changeable {
+        Some(format!("sluicectl queue set-arguments --dry-run{options}"))
+    } else {
+        let kind = wanted.arguments.get(arguments::QUEUE_TYPE);
+        let is_convertible = kind.and_then(|kind| kind.as_str()) == Some(QueueKind::Quorum.name())
+            && metadata
+                .check_conversion(&record.vhost, &record.name)
+                .is_ok();
+        is_convertible.then(|| "sluicectl queue convert --dry-run".to_owned())
+    };
     Some(RefusedDeclaration {
         user: wanted.user.map(|own| own.to_string()).unwrap_or_default(),
         client: found.client,
         count: found.count,
         difference: format!("{key}: {difference}"),
-        command: is_changeable
-            .then(|| queue_command(&command, record.name.as_str(), record.vhost.as_str())),
+        command: command
+            .map(|command| queue_command(&command, record.name.as_str(), record.vhost.as_str())),
     })
 }
 

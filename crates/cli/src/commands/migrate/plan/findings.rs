@@ -28,8 +28,8 @@ use super::Report;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const MIRRORED: &str = "it is mirrored, and would be on one node here; to keep it replicated, \
-                        use --queue-type quorum, or declare it here as a quorum queue before \
-                        `migrate start`";
+                        use --queue-type quorum, or `sluicectl queue convert` after the \
+                        migration";
 const EXPIRATION: &str = "a message's own time to live starts again when it is moved, because the \
                           old broker does not tell how much of it is left";
 
