@@ -9,6 +9,7 @@
 import { startBroker } from './broker.mjs';
 import * as buttons from './buttons.mjs';
 import * as consent from './consent.mjs';
+import * as conversion from './conversion.mjs';
 import * as features from './features.mjs';
 import * as files from './files.mjs';
 import * as forms from './forms.mjs';
@@ -57,6 +58,7 @@ const RULES = [
   consent.aMoveAsksOnceForAllItsBatches,
   consent.aRedriveAsksAgainAfterItsTargetHasFilled,
   consent.forgettingANodeListsItsClassicQueues,
+  conversion.aConversionIsPlannedCancelledAndCompleted,
   files.aBrokenSetIsShownAndAWaitingOneGetsConsent,
   files.anUpstreamFromAFileIsListedWithoutButtons,
   buttons.bulkActionsCountMessagesAndSpareBuiltInExchanges,

@@ -263,6 +263,15 @@ export interface Declared extends Named {
   arguments?: Table;
   policy?: string | null;
 }
+export interface Conversion {
+  phase?: string;
+  failure?: string;
+  messages?: number;
+  copied?: number;
+}
+export interface ConversionReport extends ChangePreview {
+  queues: { name: string; differences: { key: string; text: string }[] }[];
+}
 export interface Exchange extends Declared {
   internal: boolean;
 }
@@ -276,6 +285,8 @@ export interface Queue extends Declared {
   operator_policy?: string | null;
   effective_policy_definition?: Table;
   earlier_arguments?: Table[];
+  /** The phase of its conversion to a quorum queue. */
+  conversion?: string;
   messages?: number;
   messages_ready?: number;
   messages_unacknowledged?: number;

@@ -58,6 +58,7 @@ const FILES: &[(&str, &str, &str)] = files![
     "components/column-choice.js": SCRIPT,
     "components/consent.js": SCRIPT,
     "components/consumer-columns.js": SCRIPT,
+    "components/conversion.js": SCRIPT,
     "components/dialog.js": SCRIPT,
     "components/differences.js": SCRIPT,
     "components/discard-dialog.js": SCRIPT,

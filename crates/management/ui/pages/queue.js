@@ -6,6 +6,7 @@ import { bindForm, bindingsList, mayBindTo } from '../bindings.js';
 import { queueBadges } from '../components/badges.js';
 import { balanceTable } from '../components/balance.js';
 import { QUEUE_CONSUMER_COLUMNS } from '../components/consumer-columns.js';
+import { conversionProgress, convertButton, readConversion } from '../components/conversion.js';
 import { queueDiskReport } from '../components/disk-report.js';
 import { historyQuery, queueCharts } from '../components/history.js';
 import { card, counted, loaded, meter, note, onDemand, sentence, shared, tabs, tiles } from '../components/layout.js';
@@ -181,7 +182,8 @@ function settingTable({ settings }) {
 function settingsTab(queue, current) {
   const settings = shared(() => get(`${queuePath(queue)}/settings`));
   return [
-    card('Details', live('Details', current, details), element('div', { class: 'buttons' }, argumentsButton(queue))),
+    card('Details', live('Details', current, details), element('div', { class: 'buttons' }, argumentsButton(queue)),
+      live('Conversion', current, convertButton)),
     live('Earlier arguments', () => current().then(readEarlierArguments), earlierArguments),
     live('Overrides', settings, (/** @type {{additive_policies?: AdditivePolicy[]}} */ own) => overrideTable(queue, own.additive_policies ?? [])),
     live('Settings', settings, settingTable),
@@ -274,6 +276,7 @@ export function queuePage(vhost, name, tab = 'overview') {
     actions: [actions],
     parts: [loaded(`Queue ${name}`, read, (queue, current) => [
       live('Summary', current, summary),
+      live('Conversion', () => current().then(readConversion), conversionProgress),
       problemsOf({ type: 'queue', name, vhost }),
       tabs('Queue', [...TABS].filter(([address]) => hasTab(queue, address))
         .map(([address, [caption]]) => [caption, 'queues', vhost, name, address]), tab),
