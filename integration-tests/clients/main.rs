@@ -33,6 +33,7 @@ mod policy_outcomes;
 mod proxy_protocol;
 mod public_addresses;
 mod queue_changes;
+mod queue_conversion;
 mod queue_permissions;
 mod quorum_consumers;
 mod quorum_policies;

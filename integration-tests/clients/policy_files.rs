@@ -4,7 +4,7 @@ mod policymakers;
 mod sets;
 
 use std::fs;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use integration_tests::programs::built;
@@ -59,9 +59,14 @@ impl Fixture {
         self.sluicectl_as("guest", code, arguments)
     }
 
-    /// Like `sluicectl`, as a user whose password is its name.
-    #[track_caller]
-    fn sluicectl_as(&self, user: &str, code: i32, arguments: &str) -> (String, String) {
+    /// Starts `sluicectl`, and does not wait for it.
+    pub(crate) fn spawn_sluicectl(&self, arguments: &str) -> Child {
+        let mut command = self.command("guest", arguments);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().expect("sluicectl runs")
+    }
+
+    fn command(&self, user: &str, arguments: &str) -> Command {
         let address = self.broker.management().expect("an address");
         let url = format!("http://{address}");
         let mut command = Command::new(built("sluicectl"));
@@ -70,7 +75,14 @@ impl Fixture {
             .envs([("SLUICECTL_USER", user), ("SLUICECTL_PASSWORD", user)])
             .args(["--url", &url])
             .args(arguments.split(' '));
-        let output = command.output().expect("sluicectl runs");
+        command
+    }
+
+    /// Like `sluicectl`, as a user whose password is its name.
+    #[track_caller]
+    fn sluicectl_as(&self, user: &str, code: i32, arguments: &str) -> (String, String) {
+        let output = self.command(user, arguments).output();
+        let output = output.expect("sluicectl runs");
         let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
         let (out, err) = (text(output.stdout), text(output.stderr));
         assert_eq!(output.status.code(), Some(code), "{arguments}: {out}{err}");

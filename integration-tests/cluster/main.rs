@@ -61,6 +61,7 @@ mod pools;
 mod problems;
 mod queue_changes;
 mod queue_controls;
+mod queue_conversion;
 mod readiness;
 mod redelivered;
 mod repair;
