@@ -143,7 +143,7 @@ impl Metadata {
     }
 
     /// Returns the record of a classic queue as it would be after a switch now, but with the same id.
-    pub(crate) fn as_converted(&self, source: &QueueRecord) -> QueueRecord {
+    pub fn as_converted(&self, source: &QueueRecord) -> QueueRecord {
         let (id, group) = (source.id, 0);
         self.converted_record(source, QueueCopy { id, group })
     }
