@@ -172,6 +172,10 @@ fn check_changeable(
         .contains(&key)
     };
     let why = match setting {
+        Some(_) if name == "x-queue-type" => format!(
+            "{name} is fixed when a queue is declared; `sluicectl queue convert` turns a classic \
+             queue into a quorum queue. For another type, {NEW_QUEUE_STEP}"
+        ),
         Some(own) if own.policy.is_none() || is_only_for_new_queues(own.key) => {
             format!("{name} is fixed when a queue is declared; {NEW_QUEUE_STEP}")
         }

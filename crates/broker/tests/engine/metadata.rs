@@ -245,6 +245,11 @@ impl Run {
             );
             return false;
         }
+        // A redeclaration that was answered without the log has not even raised the version.
+        let is_unlogged = self.broker.metadata().version() == self.model.version();
+        if is_unlogged && self.model.redeclaration(change).is_some() {
+            return true;
+        }
         if let Err(refusal) = self.model.apply(change) {
             panic!("seed {seed}: only the model refuses {change:?}: {refusal}");
         }

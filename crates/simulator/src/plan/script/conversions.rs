@@ -7,7 +7,7 @@ use broker_core::metadata::ConversionPhase::{Copying, Draining, Failed, Sealed};
 use super::Condition::{
     Closes, Confirms, Conversion, Deliveries, Failover, Follows, IsQuorum, Messages,
 };
-use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin};
+use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Wait};
 use super::{Script, isolation};
 use crate::history::Step::Acked;
 use crate::plan::operations::Act::{CancelConversion, Consume, Convert, Publish, Settle, Transfer};
@@ -131,6 +131,8 @@ pub(super) fn all() -> Vec<Script> {
                 &[
                     End(isolation(OTHER)),
                     Expect(IsQuorum(OTHER)),
+                    // The node closes its clients once it learns that it was given up.
+                    Wait(Duration::from_secs(2)),
                     Do(OTHER, Publish(1)),
                     Expect(Confirms(7)),
                     Expect(Messages(OTHER, 7)),
