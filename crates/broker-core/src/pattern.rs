@@ -18,6 +18,14 @@ pub(crate) use program::{backtracks, check_size, is_slow_on};
 /// The maximum length of a pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 4096;
 
+#[cfg(test)]
+thread_local! {
+    /// Counts the patterns that this thread has compiled.
+    pub(crate) static PATTERNS_COMPILED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    /// Counts the comparisons of a name with a pattern that this thread has made.
+    pub(crate) static MATCHES_TRIED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
 /// A compiled regular expression with its text.
 #[derive(Clone)]
 pub struct Pattern {
@@ -49,6 +57,8 @@ pub struct PatternError {
 impl Pattern {
     /// Compiles a pattern. The empty pattern matches everything, as in policies.
     pub fn compile(text: &str) -> Result<Self, PatternError> {
+        #[cfg(test)]
+        PATTERNS_COMPILED.set(PATTERNS_COMPILED.get() + 1);
         let matcher = match text {
             "" | ".*" | "^.*" | "^.*$" | ".*$" => Matcher::Everything,
             _ => Matcher::Regex(Arc::new(CompiledRegex::compile(text)?)),
@@ -88,6 +98,11 @@ impl Pattern {
         &self.text
     }
 
+    /// Returns a text with which every matching name begins. It may be empty.
+    pub(crate) fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
     /// Returns a pattern that matches like `expanded` but keeps this pattern's text.
     pub(crate) fn with_expanded(&self, expanded: &str) -> Result<Self, PatternError> {
         let program = Self::compile_permission(expanded)?;
@@ -110,6 +125,8 @@ impl Pattern {
     /// Returns whether the pattern is found anywhere in the name, or `None` if the search reached
     /// [`BACKTRACK_STEPS_MAX`].
     pub fn try_match(&self, name: &str) -> Option<bool> {
+        #[cfg(test)]
+        MATCHES_TRIED.set(MATCHES_TRIED.get() + 1);
         match &self.matcher {
             Matcher::Everything => Some(true),
             Matcher::Nothing => Some(false),

@@ -11,6 +11,7 @@ mod applied;
 mod explain;
 mod keys;
 mod overrides;
+mod prefix_index;
 mod reselection;
 mod resolver;
 mod work_keys;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use applied::{AdditiveNames, AppliedPolicies};
 pub use explain::{IgnoredValue, IgnoredValueReason, PassedOver, PassedOverReason};
 pub use overrides::override_name;
+pub(crate) use prefix_index::PrefixIndex;
 pub(crate) use reselection::{PolicyNames, Reselection};
 pub(crate) use resolver::{
     DefaultsPrecedence, Deviations, SettingsInputs, effective_settings, merge_definitions,
@@ -266,7 +268,18 @@ impl Policy {
         origin: PolicyOrigin,
         vhost: &VhostName,
     ) -> Result<Self> {
-        Self::parse_fields(form, scope, origin).map_err(|why| Refusal::InvalidPolicy {
+        Self::parse_replacing(None, form, scope, origin, vhost)
+    }
+
+    /// Like [`Policy::parse`], but shares the compiled pattern of `stored` if its text is the same.
+    pub(crate) fn parse_replacing(
+        stored: Option<&Self>,
+        form: &PolicyForm,
+        scope: PolicyScope,
+        origin: PolicyOrigin,
+        vhost: &VhostName,
+    ) -> Result<Self> {
+        Self::parse_fields(stored, form, scope, origin).map_err(|why| Refusal::InvalidPolicy {
             policy: form.name.clone(),
             vhost: vhost.clone(),
             why,
@@ -274,6 +287,7 @@ impl Policy {
     }
 
     fn parse_fields(
+        stored: Option<&Self>,
         form: &PolicyForm,
         scope: PolicyScope,
         origin: PolicyOrigin,
@@ -284,7 +298,7 @@ impl Policy {
         let is_additive = parse_additive(form.additive.as_ref(), scope)?;
         Ok(Self {
             name: form.name.as_ref().into(),
-            pattern: parse_pattern(pattern)?,
+            pattern: parse_pattern(pattern, stored.map(|policy| &policy.pattern))?,
             apply_to: parse_apply_to(form.apply_to.as_ref())?,
             definition: if is_additive {
                 keys::parse_additive_definition(definition)?
@@ -455,10 +469,13 @@ fn missing_fields(form: &PolicyForm) -> Vec<Box<str>> {
     .collect()
 }
 
-fn parse_pattern(pattern: &PolicyValue) -> Result<Pattern, PolicyError> {
+fn parse_pattern(pattern: &PolicyValue, stored: Option<&Pattern>) -> Result<Pattern, PolicyError> {
     let Some(text) = pattern.as_text() else {
         return Err(PolicyError::PatternNotString(pattern.clone()));
     };
+    if let Some(same) = stored.filter(|stored| stored.as_str() == text) {
+        return Ok(same.clone());
+    }
     Pattern::compile(text).map_err(|error| PolicyError::Pattern {
         problem: error.problem,
         position: error.position,

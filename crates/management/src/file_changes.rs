@@ -35,6 +35,16 @@ pub struct PlannedFiles {
     empty_queues: Vec<QueueId>,
 }
 
+/// Whether a plan without a change has the warnings about the configuration. Finding them takes a pass
+/// over all queues and policies, those of other sets too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnchangedFiles {
+    /// It has them.
+    Examined,
+    /// The caller shows only the consequences of a change.
+    Skipped,
+}
+
 /// Why policy files cannot be applied.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
@@ -59,6 +69,7 @@ impl PlannedFiles {
         state: &DesiredState,
         owner: FileOwner,
         algorithm: HashingAlgorithm,
+        unchanged: UnchangedFiles,
     ) -> Result<Self, FilesError> {
         let before = broker.metadata().clone();
         if let Some(conflict) = state.conflict(&before, owner) {
@@ -77,15 +88,17 @@ impl PlannedFiles {
             found = wait_for_preview(broker, before.clone(), plan.after.clone())?;
         }
         let (accepted, mut warnings) = state.valid_consents(&before, owner);
-        let named = state.named_objects();
-        let named = HashSet::<_>::from_iter(named.iter().map(ImportedObject::of_file_object));
-        let is_named = |own: &Warning| {
-            own.example
-                .iter()
-                .chain([&own.object])
-                .any(|own| named.contains(own))
-        };
-        warnings.extend(consequences::new_warnings(&before, &plan.after, is_named));
+        if plan.change.is_some() || unchanged == UnchangedFiles::Examined {
+            let named = state.named_objects();
+            let named = HashSet::<_>::from_iter(named.iter().map(ImportedObject::of_file_object));
+            let is_named = |own: &Warning| {
+                own.example
+                    .iter()
+                    .chain([&own.object])
+                    .any(|own| named.contains(own))
+            };
+            warnings.extend(consequences::new_warnings(&before, &plan.after, is_named));
+        }
         warnings.extend(state.warnings_about_other_sets(&plan.after, owner, &plan.policies));
         let mut rendered = Vec::from_iter(plan.doubtful.iter().map(doubtful_removal));
         rendered.extend(render::consequences(&found, &warnings, &accepted));

@@ -42,7 +42,7 @@ mod state;
 mod statistics;
 
 pub use audit_file::{AuditFile, AuditFileOptions};
-pub use file_changes::{FilesError, PlannedFiles, consent_parameter};
+pub use file_changes::{FilesError, PlannedFiles, UnchangedFiles, consent_parameter};
 pub use options::reload::{
     FileAgreement, FileDifferences, ReloadHandle, ReloadRequests, SupersededFiles, reload_channel,
 };

@@ -10,7 +10,7 @@ use crate::definitions::ImportedObject;
 use crate::metadata::{Metadata, QueueRecord, Vhost};
 use crate::names::ExchangeName;
 use crate::policy::{
-    ApplyTo, EffectiveSettings, IgnoredValue, IgnoredValueReason, Policy, PolicyScope,
+    ApplyTo, EffectiveSettings, IgnoredValue, IgnoredValueReason, Policy, PolicyScope, PrefixIndex,
 };
 use crate::setting_table::{self, Conflict, Section, rows};
 use crate::settings::{QueueKind, SettingOrigin};
@@ -153,14 +153,16 @@ fn check_selection(vhost: &Vhost, scope: PolicyScope, found: &mut Warnings) {
         .iter()
         .filter_map(|own| Some((own.policy?, own.kind.is_some())));
     let applied = FxHashSet::from_iter(applied);
+    let ordinary = PrefixIndex::of(all.iter().filter(|policy| !policy.is_additive));
     for subject in subjects.iter().take(COMPARISONS_MAX / all.len()) {
         let winner = subject.policy.and_then(|name| all.find(name));
-        let mut has_lost = false;
-        for policy in all.iter().filter(|own| !own.is_additive) {
+        for policy in ordinary.candidates(subject.name) {
             if winner.is_some_and(|own| own.name == policy.name) {
-                has_lost = true;
                 continue;
             }
+            let has_lost = winner.is_some_and(|winner| {
+                (policy.priority, &winner.name) < (winner.priority, &policy.name)
+            });
             let is_tied = winner.is_some_and(|own| own.priority == policy.priority);
             let is_applied = applied.contains(&(&*policy.name, subject.kind.is_some()));
             if has_lost && !is_tied && is_applied || !subject.is_meant_by(policy) {

@@ -1,5 +1,6 @@
 //! Collects what will not work as it is written, with one warning for each cause.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -97,7 +98,8 @@ pub fn new_warnings(
     after: &Metadata,
     is_relevant: impl Fn(&Warning) -> bool,
 ) -> Vec<Warning> {
-    let (earlier, mut found) = (Warnings::of(before).0, Warnings::of(after));
+    let earlier = LazyCell::new(|| Warnings::of(before).0);
+    let mut found = Warnings::of(after);
     found.0.retain(|key, own| {
         is_relevant(own)
             || earlier

@@ -353,10 +353,19 @@ impl DesiredState {
         planner: &mut Planner,
     ) -> Result<(), Box<ImportError>> {
         if set.owner == FileOwner::Broker {
-            let (policies, defaults) = self.all_file_policies(named, set, planner);
-            if planner.after.has_file_policies(&policies, &defaults) {
+            let metadata = &planner.after;
+            let is_dropped = |object: &FileObject| {
+                matches!(object, FileObject::Policy(..) | FileObject::Defaults(_))
+                    && !named.contains(object)
+                    && !planner.spared.contains(object)
+                    && metadata.is_read_only(object)
+            };
+            if metadata.has_file_policies(&self.policies, &self.defaults)
+                && !metadata.objects_of_set(set).keys().any(is_dropped)
+            {
                 return Ok(());
             }
+            let (policies, defaults) = self.all_file_policies(named, set, planner);
             return planner.add(MetadataChange::ReplaceFilePolicies { policies, defaults });
         }
         for own in &self.defaults {

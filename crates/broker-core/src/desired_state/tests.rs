@@ -1,5 +1,6 @@
 //! Tests of planning, pruning and consent, on files that are given as JSON.
 
+mod set_cost;
 mod sets;
 mod type_changes;
 

@@ -44,9 +44,9 @@ impl Metadata {
                 scope,
                 policy: form,
             } = file;
-            self.vhost(vhost)?;
+            let stored = self.vhost(vhost)?.policies(*scope).find(&form.name);
             check_name_length("policy", &form.name)?;
-            let policy = Policy::parse(form, *scope, PolicyOrigin::File, vhost)?;
+            let policy = Policy::parse_replacing(stored, form, *scope, PolicyOrigin::File, vhost)?;
             self.check_keys_are_enabled(&policy.definition)?;
             Ok((vhost.clone(), *scope, policy))
         };
@@ -178,9 +178,9 @@ impl Metadata {
         }
     }
 
-    /// Returns whether exactly these file policies and defaults are in force.
+    /// Returns whether these file policies and defaults are in force. There may be others.
     pub fn has_file_policies(&self, policies: &[FilePolicy], defaults: &[FileDefaults]) -> bool {
-        let (Ok(wanted), Ok(mut defaults)) = (
+        let (Ok(wanted), Ok(defaults)) = (
             self.parse_file_policies(policies),
             self.parse_file_defaults(defaults),
         ) else {
@@ -190,21 +190,11 @@ impl Metadata {
             self.vhost(vhost)
                 .is_ok_and(|vhost| vhost.policies(*scope).find(&policy.name) == Some(policy))
         };
-        let of_files = self.vhosts.values().flat_map(|vhost| {
-            let policies = SCOPES
-                .into_iter()
-                .flat_map(|scope| vhost.policies(scope).iter());
-            policies.filter(|policy| policy.origin == PolicyOrigin::File)
-        });
-        of_files.count() == wanted.len()
-            && wanted.iter().all(in_force)
-            && self
-                .vhosts
-                .values()
-                .all(|vhost| match defaults.remove(vhost.name()) {
-                    Some(defaults) => vhost.defaults == defaults,
-                    None => vhost.defaults_origin != PolicyOrigin::File,
-                })
+        wanted.iter().all(in_force)
+            && defaults.iter().all(|(vhost, definition)| {
+                self.vhost(vhost)
+                    .is_ok_and(|vhost| vhost.defaults == *definition)
+            })
     }
 
     /// Returns the metadata as it would be after a change of policies, and the policies, queues and

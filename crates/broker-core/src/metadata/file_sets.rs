@@ -161,6 +161,14 @@ impl Metadata {
 
     /// Returns the objects that belong to a set.
     pub fn objects_of_set(&self, set: &SetId) -> BTreeMap<FileObject, SetEntry> {
+        if set.name.is_some() {
+            // Only a set without a name has objects without a record.
+            let recorded = self.files.sets.entries.iter();
+            return recorded
+                .filter(|(_, entry)| entry.set == *set)
+                .map(|(object, entry)| (object.clone(), entry.clone()))
+                .collect();
+        }
         let entries = self.set_entries();
         entries.filter(|(_, entry)| entry.set == *set).collect()
     }

@@ -190,7 +190,17 @@ impl MetadataScriptRunner {
                 assert_eq!(self.metadata.version() > version, !outcome.is_empty());
                 if let MetadataChange::ReplaceFilePolicies { policies, defaults } = change {
                     assert!(self.metadata.has_file_policies(policies, defaults));
-                    assert!(!self.metadata.has_file_policies(&[], defaults) || policies.is_empty());
+                    let read_only = Vec::from_iter(self.metadata.read_only_objects());
+                    let count = |is_kind: fn(&FileObject) -> bool| {
+                        read_only.iter().filter(|object| is_kind(object)).count()
+                    };
+                    assert_eq!(
+                        count(|object| matches!(object, FileObject::Policy(..))),
+                        policies.len()
+                    );
+                    assert!(
+                        count(|object| matches!(object, FileObject::Defaults(_))) <= defaults.len()
+                    );
                 }
                 let events: Vec<String> = outcome.events.iter().filter_map(show).collect();
                 if events.is_empty() {

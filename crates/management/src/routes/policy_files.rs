@@ -15,7 +15,7 @@ use super::change::{LISTED_DEFAULT, preview_of_listed, refusal_of};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
-use crate::file_changes::{FilesError, PlannedFiles, consent_parameter};
+use crate::file_changes::{FilesError, PlannedFiles, UnchangedFiles, consent_parameter};
 use crate::http::flags::Flags;
 use crate::http::list::ListQuery;
 use crate::http::methods::{post, put};
@@ -55,7 +55,9 @@ async fn read_state(body: RequestBody) -> Result<DesiredState> {
 
 fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedFiles> {
     let algorithm = api.options().hashing_algorithm;
-    PlannedFiles::new(api.broker(), state, owner, algorithm).map_err(|error| match error {
+    let unchanged = UnchangedFiles::Examined;
+    PlannedFiles::new(api.broker(), state, owner, algorithm, unchanged).map_err(|error| match error
+    {
         FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
         FilesError::Stopping => ApiError::Unavailable(error.to_string()),
         other => ApiError::bad_request(other.to_string()),

@@ -12,7 +12,7 @@ use broker::admin::{AnnouncedMemory, AuditScope, ReloadEvent};
 use broker_core::audit::{Actor, Interface};
 use broker_core::desired_state::DesiredState;
 use broker_core::metadata::{FileOwner, SetName};
-use management::{FileDifferences, PlannedFiles};
+use management::{FileDifferences, PlannedFiles, UnchangedFiles};
 use settings::{BlankFile, PolicyFiles};
 
 use super::consent::{self, ConsentRequest};
@@ -326,7 +326,8 @@ impl Reloader<'_> {
         let planning = tokio::task::spawn_blocking(move || {
             let bytes = policy_memory::plan_bytes(&state, &broker.metadata());
             let memory = policy_memory::reserve(&broker, "applying the policy files", bytes)?;
-            let planned = PlannedFiles::new(&broker, &state, FileOwner::Broker, algorithm);
+            let (owner, unchanged) = (FileOwner::Broker, UnchangedFiles::Skipped);
+            let planned = PlannedFiles::new(&broker, &state, owner, algorithm, unchanged);
             Ok((planned.map_err(|error| error.to_string())?, memory))
         });
         planning.await.map_err(|error| error.to_string())?
