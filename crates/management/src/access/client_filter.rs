@@ -1,4 +1,4 @@
-//! Selects connections by their user, on this node and in queries to other nodes.
+//! Selects connections by their user or their name, on this node and in queries to other nodes.
 
 use broker::Broker;
 use broker::admin::ConnectionView;
@@ -15,6 +15,9 @@ pub(crate) struct ClientFilter {
     /// Selects one back end and name, whatever `user` says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<(String, String)>,
+    /// Selects only the connections with this name. A node of release 0.5.0 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    connection: Option<String>,
 }
 
 impl ClientFilter {
@@ -22,7 +25,7 @@ impl ClientFilter {
     pub(crate) fn named(user: &str) -> Self {
         Self {
             user: Some(user.to_owned()),
-            owner: None,
+            ..Self::default()
         }
     }
 
@@ -31,15 +34,43 @@ impl ClientFilter {
         Self {
             user: Some(if is_name_unique { user } else { NOBODY }.to_owned()),
             owner: Some((backend.to_owned(), user.to_owned())),
+            connection: None,
         }
+    }
+
+    /// Selects one connection. A node that knows only users selects all.
+    pub(crate) fn of_connection(name: &str) -> Self {
+        Self {
+            connection: Some(name.to_owned()),
+            ..Self::default()
+        }
+    }
+
+    /// Returns this node's selected connections.
+    pub(crate) fn select(&self, broker: &Broker) -> Vec<ConnectionView> {
+        let mut views = match &self.connection {
+            Some(name) => broker.connections_named(name),
+            None => broker.connections(),
+        };
+        views.retain(|view| self.matches(view));
+        views
     }
 
     pub(crate) fn matches(&self, connection: &ConnectionView) -> bool {
         self.matches_user(connection.user_backend(), connection.user().as_str())
+            && self
+                .connection
+                .as_ref()
+                .is_none_or(|name| *name == connection.name())
     }
 
     /// Returns the numbers of this node's selected connections and of their channels.
     pub(crate) fn count(&self, broker: &Broker) -> (usize, usize) {
+        if self.connection.is_some() {
+            let views = self.select(broker);
+            let channels = views.iter().map(ConnectionView::channel_count).sum();
+            return (views.len(), channels);
+        }
         if self.user.is_none() && self.owner.is_none() {
             return broker.client_counts();
         }

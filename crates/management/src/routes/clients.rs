@@ -89,17 +89,10 @@ const NOT_OWNER_REASON: &str = "User not authorised to access object";
 // rabbitmq: a connection is listed with its first statistics, after up to five seconds
 const LISTED_AFTER_MS: u64 = 250;
 
-/// Returns this node's connections, for one user or for all.
-fn local_views(api: &Api, clients: &ClientFilter) -> Vec<ConnectionView> {
-    let mut views = api.broker().connections();
-    views.retain(|view| clients.matches(view));
-    views
-}
-
-/// Like [`local_views`], once the newest of the connections that are open now has reached
+/// Like [`ClientFilter::select`], once the newest of the connections that are open now has reached
 /// [`LISTED_AFTER_MS`]. Those that open during the wait are left to the next list.
 async fn settled_views(api: &Api, clients: &ClientFilter) -> Vec<ConnectionView> {
-    let views = local_views(api, clients);
+    let views = clients.select(api.broker());
     let newest_ms = views.iter().map(ConnectionView::connected_at_ms).max();
     let Some(newest_ms) = newest_ms else {
         return views;
@@ -110,7 +103,7 @@ async fn settled_views(api: &Api, clients: &ClientFilter) -> Vec<ConnectionView>
     }
     drop(views);
     tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-    let mut views = local_views(api, clients);
+    let mut views = clients.select(api.broker());
     views.retain(|view| view.connected_at_ms() <= newest_ms);
     views
 }
@@ -122,7 +115,7 @@ pub(crate) fn local_connections(
     query: &ListQuery,
 ) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
-    let views = local_views(api, clients).into_iter();
+    let views = clients.select(api.broker()).into_iter();
     let rendered = views.map(|view| render::json(&render::connection(api, &view, histories)));
     rendered.collect()
 }
@@ -139,7 +132,7 @@ pub(crate) fn local_connection(api: &Api, name: &str, query: &ListQuery) -> Vec<
 /// Renders this node's channels for a peer's query.
 pub(crate) fn local_channels(api: &Api, clients: &ClientFilter, query: &ListQuery) -> Vec<Value> {
     let histories = HistoryRanges::of(api, query).unwrap_or_default();
-    let views = local_views(api, clients);
+    let views = clients.select(api.broker());
     let channels = views.iter().flat_map(ConnectionView::channels);
     let rendered = channels.map(|view| render::json(&render::channel(api, &view, histories)));
     rendered.collect()
@@ -437,7 +430,7 @@ async fn connections_of_user(
     State(api): State<Api>,
 ) -> Result<Response> {
     let clients = clients_named(&caller, &user, caller.is_monitor())?;
-    let local = local_views(&api, &clients).into_iter();
+    let local = clients.select(api.broker()).into_iter();
     let local = local.map(|view| render::json(&render::user_connection(&view, api.node())));
     let remote = remote_connections_of(&api, &clients).await.partial_rows();
     let remote = remote.iter().map(|rendered| {
@@ -460,7 +453,7 @@ async fn close_connections_of_user(
 ) -> Result<StatusCode> {
     let clients = clients_named(&caller, &user, caller.is_administrator())?;
     let reason = reason(&headers);
-    close(&api, &local_views(&api, &clients), &reason).await;
+    close(&api, &clients.select(api.broker()), &reason).await;
     let replies = remote_connections_of(&api, &clients).await;
     let complete = replies.require_all();
     for rendered in replies.partial_rows() {
@@ -496,7 +489,7 @@ async fn channels_of_connection(
     match find_connection(&api, &caller, &name, &query, Required::Reachable).await? {
         ClientRow::Local(_, view) => local_rows.push(view),
         ClientRow::Remote(connection) => {
-            let clients = ClientFilter::default();
+            let clients = ClientFilter::of_connection(&name);
             check_remote_samples(&api, ClientKind::Channels, &clients, &query).await?;
             let node = node_of(&api, &connection)?;
             let question = queries::Channels {
@@ -504,6 +497,7 @@ async fn channels_of_connection(
                 query: query.clone(),
             };
             remote_rows = peers::ask(&api, node, question).await?;
+            // A node of release 0.5.0 sends all of its channels.
             remote_rows.retain(|rendered| rendered["connection_details"]["name"] == name);
         }
     }

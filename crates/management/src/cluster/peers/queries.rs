@@ -210,6 +210,20 @@ mod tests {
     }
 
     #[test]
+    fn a_request_for_one_connection_asks_release_0_5_0_for_all_channels() {
+        let request = PeerRequest::from(Channels {
+            clients: ClientFilter::of_connection("c"),
+            query: ListQuery::default(),
+        });
+        let sent = serde_json::to_value(request).expect("JSON");
+        assert_eq!(sent["question"], "Channels");
+        assert_eq!(sent["user"], Value::Null);
+        let read: PeerRequest = serde_json::from_str(&sent.to_string()).expect("a request");
+        let clients = serde_json::to_value(read.clients).expect("JSON");
+        assert_eq!(clients["connection"], "c");
+    }
+
+    #[test]
     fn a_reply_without_its_value_is_not_understood() {
         assert!(!decodes::<RunAction>("[]"));
         assert!(!decodes::<Forward>("[]"));
