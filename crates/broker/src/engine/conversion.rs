@@ -95,6 +95,9 @@ impl Engine {
             };
             let is_home = self.context.leads(source.driver);
             self.redirects.set(&source, &copy, is_home, stage);
+            if stage == Stage::Sealed {
+                copy.admission.set_gated(true);
+            }
         }
     }
 
@@ -125,7 +128,11 @@ impl Engine {
         if let Some(cluster) = self.cluster() {
             cluster.move_attached(&source, &converted);
         }
-        for parked in source.admission.close(context, &source) {
+        for mut parked in source.admission.hand_over(context, &source) {
+            // On a node that has missed the seal, later messages may have been admitted already.
+            if converted.admission.is_gated() {
+                parked = converted.admission.take_over(context, &converted, parked);
+            }
             self.publish_parked(&source, parked);
         }
         self.remove_queue(source.id);
@@ -171,6 +178,12 @@ impl Engine {
             (Stage::Switching | Stage::Switched(_), converted) => self.context.queue(converted),
             (Stage::Draining | Stage::Sealed, _) => None,
         }
+    }
+
+    /// Returns the quorum queue whose admission control has taken over from this queue's.
+    pub(crate) fn admitting_for(&self, queue: &Queue) -> Option<Arc<Queue>> {
+        self.replacement_of(queue.id)
+            .filter(|_| queue.admission.is_replaced())
     }
 
     /// Returns the queue with this id, or the one that has replaced it on this node.

@@ -15,6 +15,7 @@
 mod absent_home;
 mod commit;
 pub(crate) mod commit_turn;
+mod conversion;
 mod disk;
 mod disk_pass;
 mod memory_limit;
@@ -65,8 +66,8 @@ pub(crate) use self::round_robin::{LeaderState, ReleasedBatch};
 
 /// Flag: the queue has a capacity or a memory limit, or is under a disk limit that is near.
 const LIMITED: u8 = 1;
-/// Flag: a channel is held, memory or disk space is short, the home is absent, or a change of
-/// fullness has yet to be reported.
+/// Flag: a channel is held, memory or disk space is short, the home is absent, the queue is gated, or a
+/// change of fullness has yet to be reported.
 const BUSY: u8 = 2;
 
 /// The most messages that are released between two checks of the queue's size.
@@ -134,7 +135,8 @@ pub(crate) struct AdmissionState {
     estimate: SizeEstimate,
     /// When a message was last admitted.
     last_admitted_at: Timestamp,
-    /// When only the write backlog last kept parked messages out. Like an alarm, that only delays them.
+    /// When only the write backlog or a conversion last kept parked messages out. Like an alarm, that only
+    /// delays them.
     waited_for_disk_at: Timestamp,
     /// The channels that the queue holds: those with parked messages, and those that only made it
     /// overfull.
@@ -168,6 +170,8 @@ pub(crate) struct AdmissionState {
     may_have_commit_parts: bool,
     /// The queue's readers. Set only while a commit may be waiting for admission.
     readers: Option<Readers>,
+    /// Whether a conversion keeps publishes parked (`conversion`).
+    is_gated: bool,
     releasing: bool,
     closed: bool,
 }
@@ -250,6 +254,7 @@ impl AdmissionState {
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
             readers: None,
+            is_gated: false,
             releasing: false,
             closed: false,
         }
@@ -482,6 +487,7 @@ impl AdmissionControl {
             || state.dead_letter_block.is_some()
             || state.disk_hold.is_some()
             || state.absent_home.is_some()
+            || state.is_gated
             || !state.wait_list.is_empty()
             || state.fullness.has_unreported_change();
         let flags = (u8::from(limited) * LIMITED) | (u8::from(busy) * BUSY);
@@ -509,6 +515,10 @@ impl AdmissionControl {
         let mut state = self.state();
         if state.closed {
             return Admission::Admit;
+        }
+        if state.is_gated {
+            self.hold(context, queue, &mut state, channel);
+            return Admission::Park;
         }
         if publish.is_plain && state.awaits_home(context) {
             // If the home is back, the message waits for capacity instead, and acks must wait behind it.
@@ -876,7 +886,7 @@ impl AdmissionControl {
     ) -> ReleasedBatch {
         let (now, mut released) = (clock::now(), ReleasedBatch::default());
         let mut state = self.state();
-        if state.releasing || state.closed {
+        if state.releasing || state.closed || state.is_gated {
             return released;
         }
         released.messages = state.take_commit_parts(context, queue, now);
@@ -957,6 +967,9 @@ impl AdmissionControl {
             context.page_out(queue, keep_bytes);
         }
         state.retries.is_check_due = true;
+        if state.is_gated && !state.needs_draining() {
+            state.waited_for_disk_at = now;
+        }
         let home_timeout = state.check_home(context, queue);
         let overdue = state.take_overdue(context, queue.id, now, home_timeout, space);
         self.set_flags(&state);

@@ -272,3 +272,30 @@ async fn a_deletion_takes_the_copy_along() {
     assert_eq!(broker.conversions(None).await, []);
     assert_eq!(broker.queue_counts(copy), None);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn parked_messages_go_on_waiting_for_the_capacity_and_keep_their_order() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let capacity = [("x-capacity-messages", Value::I64(2))];
+    client.declare("q", true, &capacity).await;
+    let bodies = Vec::from_iter((0..11).map(|number| number.to_string()));
+    for body in &bodies[..10] {
+        client.publish("", "q", body);
+    }
+    client.channel.end_turn();
+    until("the queue is full", || counts(&broker, "q").ready == 3).await;
+    let source = id_of(&broker, "q");
+    request(&broker).await;
+    await_switch(&broker).await;
+    until("the source is gone", || broker.queue_flow(source).is_none()).await;
+
+    client.publish("", "q", &bodies[10]);
+    client.channel.end_turn();
+    let flow = broker.queue_flow(id_of(&broker, "q")).unwrap();
+    assert_eq!((counts(&broker, "q").ready, flow.parked_messages), (3, 8));
+    let mut worker = Client::connect(&broker);
+    worker.consume("q", "worker", true).await;
+    let expected = (1..).zip(&bodies);
+    let expected = Vec::from_iter(expected.map(|(tag, body)| delivery(tag, false, body)));
+    assert_eq!(worker.take_sent(11).await, expected);
+}

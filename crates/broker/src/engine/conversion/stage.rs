@@ -10,6 +10,7 @@ use broker_core::metadata::{GroupId, QueueId};
 
 use super::redirects::{HeldPublish, Stage, Target};
 use crate::client::channel_state::ChannelState;
+use crate::engine::route::Route;
 use crate::engine::{Engine, complete};
 use crate::format::batch::{
     BatchCommand, BatchCommands, Blob, EntryMeta, NewMessage, publish_targets, put_blob,
@@ -235,7 +236,7 @@ impl Engine {
     }
 
     /// Stages the held messages in order, for the converted queue after a switch and for the source otherwise.
-    /// Those that arrive meanwhile are still held, and so cannot overtake them.
+    /// Those that arrive meanwhile are still held, and so cannot overtake them. Parked ones follow.
     pub(super) fn release_held(&self, source: QueueId) {
         loop {
             let mut table = self.redirects.table.write();
@@ -249,6 +250,8 @@ impl Engine {
                 redirect.from
             };
             self.context.seals.end_cut(source);
+            // The source has admitted these, so the converted queue does not count them yet.
+            let are_uncounted = is_switched && !redirect.held_for_source.is_empty();
             let (held, window) = (redirect.take_held(), redirect.window.clone());
             if held.is_empty() {
                 if is_switched {
@@ -256,11 +259,18 @@ impl Engine {
                 } else {
                     table.remove(source);
                 }
+                drop(table);
+                let target = self.context.queue(queue);
+                if let Some(target) = target.filter(|target| target.admission.is_gated()) {
+                    target.admission.set_gated(false);
+                    self.release_parked(&target);
+                }
                 return;
             }
             drop(table);
             let target = self.context.queue(queue);
-            let ttl_ms = target.and_then(|target| target.admission.message_ttl_ms());
+            let ttl_ms = (target.as_ref()).and_then(|target| target.admission.message_ttl_ms());
+            let uncounted = Route::of(target.filter(|_| are_uncounted).into_iter());
             for mut publish in held {
                 // The group's leader may not have applied the switch yet, and its copy has no TTL.
                 let meta = &mut publish.meta;
@@ -268,6 +278,7 @@ impl Engine {
                 meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
                 let blob = Blob::parse(&publish.blob).expect("this node has encoded it");
                 let message = blob.as_new_message();
+                uncounted.admit_internal(self, &message);
                 self.stage_one(
                     group,
                     &[queue.0],

@@ -93,7 +93,8 @@ impl WaitingCommit {
             }
             TurnState::Granted => {
                 self.turn = None;
-                self.targets[at].has_had_turn = true;
+                // A conversion ends the wait without having made room.
+                self.targets[at].has_had_turn |= !queue.admission.is_replaced();
                 queue
                     .admission
                     .release_reservation(node.context(), &queue, turn.load);
@@ -108,6 +109,11 @@ impl WaitingCommit {
 
     /// Parks the commit with the first queue that holds it. Returns false if there is none.
     fn wait_for_next_queue(&mut self, node: &Node, channel: &Arc<ChannelState>) -> bool {
+        for target in &mut self.targets {
+            if let Some(converted) = node.engine.admitting_for(&target.queue) {
+                target.queue = converted;
+            }
+        }
         let mut neutrality: Option<bool> = None;
         for (at, target) in self.targets.iter().enumerate() {
             let (queue, admission) = (&target.queue, &target.queue.admission);

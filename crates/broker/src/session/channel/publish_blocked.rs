@@ -52,10 +52,11 @@ impl Channel {
                 is_plain,
                 disk_pass: self.disk_pass(prepared, queue, || queue.admission.is_held_for_disk()),
             };
-            match queue
-                .admission
-                .admit(node.context(), queue, channel, incoming)
-            {
+            let admit = |it: &Arc<Queue>| it.admission.admit(node.context(), it, channel, incoming);
+            let admission = admit(queue);
+            let converted = node.engine.admitting_for(queue);
+            let queue = converted.as_ref().unwrap_or(queue);
+            match converted.as_ref().map_or(admission, admit) {
                 Admission::Admit if delay_ms.is_some() => {}
                 Admission::Admit => open.push(queue.clone()),
                 wait => closed.push((queue.clone(), bytes, delay_ms, wait)),
@@ -139,10 +140,15 @@ impl Channel {
                 // A hold may begin while the message is parked.
                 disk_pass: self.disk_pass(prepared, &queue, || node.context().flow.disk.may_hold()),
             };
-            match queue
-                .admission
-                .park(node.context(), &queue, channel, (parked, wait))
+            let (context, mut queue) = (node.context(), queue);
+            let mut left = (queue.admission).park(context, &queue, channel, (parked, wait));
+            if let Some(converted) = node.engine.admitting_for(&queue)
+                && let Some(parked) = left.take()
             {
+                queue = converted;
+                left = (queue.admission).park(context, &queue, channel, (parked, wait));
+            }
+            match left {
                 None => node.engine.release_parked(&queue),
                 // The broker closes only channels without confirms for a hold, and their messages stay.
                 Some(parked) => node.engine.complete_for_deleted_queue(&queue, vec![parked]),
