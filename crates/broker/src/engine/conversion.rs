@@ -97,6 +97,9 @@ impl Engine {
             self.redirects.set(&source, &copy, is_home, stage);
             if stage == Stage::Sealed {
                 copy.admission.set_gated(true);
+                if is_home {
+                    source.admission.set_gated(true);
+                }
             }
         }
     }

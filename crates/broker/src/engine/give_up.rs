@@ -248,8 +248,10 @@ impl Engine {
         }
     }
 
-    /// Gives up all parked messages. Call it when the node stops, after all connections have ended.
+    /// Gives up all parked messages, and those that a conversion holds. Call it when the node stops, after
+    /// all connections have ended.
     pub(crate) async fn give_up_all_parked(&self) {
+        self.give_up_all_held();
         for queue in self.context.queues.iter() {
             let parked = queue.admission.take_all_parked();
             self.give_up(

@@ -58,11 +58,17 @@ impl Engine {
             let queues = Vec::from_iter(
                 targets
                     .iter()
-                    .filter_map(|id| self.context.queue(QueueId(id))),
+                    .filter_map(|id| self.queue_or_replacement(QueueId(id))),
             );
             let is_deleted_loss = |id| self.remote_tombstones.contains(QueueId(id));
             if let Some(blob) = Blob::parse(blob)
-                && self.take_back_message(channel, meta, &blob, &queues)
+                && self.take_back_message(
+                    channel,
+                    meta,
+                    &blob,
+                    &queues,
+                    GiveUpReason::QueueUnreachable,
+                )
                 && !targets.iter().any(is_deleted_loss)
             {
                 waiting.push(position);
@@ -71,13 +77,15 @@ impl Engine {
         waiting
     }
 
-    /// Returns whether the message waits for its queues again.
-    fn take_back_message(
+    /// Returns whether the message waits for its queues again. It waits only for a classic queue of another
+    /// node, and is given up for the others, with this `reason`.
+    pub(super) fn take_back_message(
         &self,
         channel: &Arc<ChannelState>,
         meta: EntryMeta,
         blob: &Blob<'_>,
         queues: &[Arc<Queue>],
+        reason: GiveUpReason,
     ) -> bool {
         let (context, message) = (&self.context, blob.as_new_message());
         let rule = ParkRule::TakenBack;
@@ -107,7 +115,7 @@ impl Engine {
                     GiveUpReason::QueueDeleted,
                 )
             } else {
-                (Some(parked), GiveUpReason::QueueUnreachable)
+                (Some(parked), reason)
             };
             self.give_up(queue, reason, Vec::from_iter(left), TurnState::Granted);
         }

@@ -39,7 +39,7 @@ use broker_core::flow::{
     QueueSubject, UnderfullLine,
 };
 use broker_core::queue::{ChannelId, QueueCounts, RemovalReason};
-use broker_core::settings::{Overflow, QueueSettings};
+use broker_core::settings::{Overflow, QueueKind, QueueSettings};
 use broker_core::{Millis, QueueName, Timestamp};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -516,7 +516,8 @@ impl AdmissionControl {
         if state.closed {
             return Admission::Admit;
         }
-        if state.is_gated {
+        // A source needs its gate only for the publishes that nobody would send again.
+        if state.is_gated && (publish.is_plain || queue.kind != QueueKind::Classic) {
             self.hold(context, queue, &mut state, channel);
             return Admission::Park;
         }

@@ -15,6 +15,13 @@ impl Node {
     /// Gives up the parked messages, and waits until they and the messages in flight are in queues.
     /// What is left stays in files until the next start. Call it after all connections have ended.
     pub(crate) async fn store_plain_publishes(&self) {
+        // A seal is usually short, and the messages that wait for it then reach their queue.
+        let switched = async {
+            while self.engine.redirects.awaits_switch() && !self.is_cut_off() {
+                sleep(COMMIT_POLL_INTERVAL).await;
+            }
+        };
+        let _ = timeout(STORE_TIMEOUT, switched).await;
         self.engine.give_up_all_parked().await;
         if self.is_cut_off() || self.context().failure.has_failed() {
             return;

@@ -299,3 +299,65 @@ async fn parked_messages_go_on_waiting_for_the_capacity_and_keep_their_order() {
     let expected = Vec::from_iter(expected.map(|(tag, body)| delivery(tag, false, body)));
     assert_eq!(worker.take_sent(11).await, expected);
 }
+
+/// Returns a worker whose delivery keeps the conversion of `q` from its switch.
+async fn hold_while_draining(broker: &Broker, client: &mut Client) -> Client {
+    let single_active = [("x-single-active-consumer", Value::Bool(true))];
+    fill(client, 1, &single_active).await;
+    let mut worker = Client::connect(broker);
+    worker.consume("q", "worker", false).await;
+    assert_eq!(worker.take_sent(1).await, [delivery(1, false, "0")]);
+    request(broker).await;
+    await_phase(broker, ConversionPhase::Draining).await;
+    worker
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ack_waits_behind_a_publish_without_a_confirm_until_the_seal_ends() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let _holder = hold_while_draining(&broker, &mut client).await;
+    client.declare("jobs", true, &[]).await;
+    client.publish("", "jobs", "job");
+    client.channel.end_turn();
+    client.confirmed(2).await;
+    let mut worker = Client::connect(&broker);
+    worker.consume("jobs", "worker", false).await;
+    assert_eq!(worker.take_sent(1).await, [delivery(1, false, "job")]);
+    seal(&broker).await;
+
+    worker.publish("", "q", "result");
+    worker.channel.ack(1, false).unwrap();
+    worker.channel.end_turn();
+    assert_eq!(counts(&broker, "jobs").unacked, 1);
+
+    let (vhost, queue) = (VhostName::new("/"), QueueName::new("q"));
+    broker.cancel_conversion(&vhost, &queue).await.unwrap();
+    worker.channel.wait_for_deferred_acks().await;
+    until("the job has ended with its result", || {
+        counts(&broker, "jobs").messages() == 0 && counts(&broker, "q").ready == 1
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_during_the_seal_keeps_the_publishes_without_confirms() {
+    let (dir, broker, mut client) = start_with_client().await;
+    let holder = hold_while_draining(&broker, &mut client).await;
+    let mut publisher = Client::connect(&broker);
+    // It is admitted before the seal, and staged after it.
+    publisher.publish("", "q", "held");
+    seal(&broker).await;
+    publisher.publish("", "q", "parked");
+    publisher.channel.end_turn();
+    publisher.session.close().await;
+    stop(broker, client).await;
+    drop((holder, publisher));
+
+    let broker = open(dir.path()).await;
+    let kept = || {
+        let id = broker.metadata().default_dead_letter_queues().next();
+        id.and_then(|id| broker.queue_counts(id))
+            .map(|counts| counts.ready)
+    };
+    until("both messages are kept", || kept() == Some(2)).await;
+}

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use broker_core::metadata::{GroupId, QueueId};
 use parking_lot::RwLock;
 
+use crate::client::channel_state::ChannelState;
 use crate::format::batch::EntryMeta;
 use crate::log::completion::Completion;
 use crate::queue::{Queue, QueueDriver};
@@ -42,6 +43,8 @@ pub(super) struct HeldPublish {
     pub(super) meta: EntryMeta,
     pub(super) blob: Vec<u8>,
     pub(super) completion: Completion,
+    /// Its channel, if it has neither a confirm nor a transaction.
+    pub(super) plain_publisher: Option<Arc<ChannelState>>,
 }
 
 pub(super) struct Redirect {
@@ -162,6 +165,24 @@ impl Redirects {
         let all = table.by_source.values();
         let open = all.filter(|redirect| matches!(redirect.stage, Stage::Draining | Stage::Sealed));
         Vec::from_iter(open.map(|redirect| (redirect.from.1, redirect.to.1)))
+    }
+
+    /// Returns whether the publishes for some queue wait for a switch.
+    pub(crate) fn awaits_switch(&self) -> bool {
+        let table = self.table.read();
+        let mut all = table.by_source.values();
+        all.any(|redirect| matches!(redirect.stage, Stage::Sealed | Stage::Switching))
+    }
+
+    /// Takes all held messages, with the ids of their source and its copy, and with their window.
+    pub(super) fn take_all_held(&self) -> Vec<([QueueId; 2], SharedWindow, Vec<HeldPublish>)> {
+        let mut table = self.table.write();
+        Vec::from_iter(table.by_source.values_mut().map(|redirect| {
+            let mut held = redirect.take_held();
+            held.extend(redirect.take_held());
+            let ids = [redirect.from.1, redirect.to.1];
+            (ids, redirect.window.clone(), held)
+        }))
     }
 
     /// Drops the redirects that no route can need any more, so that publishes stop paying for them.

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use broker_core::Millis;
 use broker_core::channel::PublishOutcome;
+use broker_core::dead_letter::GiveUpReason;
 use broker_core::metadata::{GroupId, QueueId};
 
 use super::redirects::{HeldPublish, Stage, Target};
@@ -156,9 +157,12 @@ impl Engine {
             let queues = queues.iter().copied();
             queues.partition(|queue| table.diverts(QueueId(*queue)))
         };
+        let publisher = completion.plain_publisher().cloned();
         match (&diverted[..], others.is_empty()) {
             ([], _) => self.stage_one(group, &others, publish, completion),
-            ([queue], true) => self.hold_or_stage((group, QueueId(*queue)), publish, completion),
+            ([queue], true) => {
+                self.hold_or_stage((group, QueueId(*queue)), publish, completion, publisher)
+            }
             _ => {
                 let joined = Arc::new(JoinedOutcome {
                     engine: self.weak_engine.clone(),
@@ -171,7 +175,12 @@ impl Engine {
                     self.stage_one(group, &others, publish, part());
                 }
                 for queue in &diverted {
-                    self.hold_or_stage((group, QueueId(*queue)), publish, part());
+                    self.hold_or_stage(
+                        (group, QueueId(*queue)),
+                        publish,
+                        part(),
+                        publisher.clone(),
+                    );
                 }
             }
         }
@@ -182,6 +191,7 @@ impl Engine {
         routed: Target,
         (meta, message): (&EntryMeta, &NewMessage<'_>),
         completion: Completion,
+        plain_publisher: Option<Arc<ChannelState>>,
     ) {
         let mut table = self.redirects.table.write();
         let is_diverted = table.diverts(routed.1);
@@ -208,6 +218,7 @@ impl Engine {
                     meta: *meta,
                     blob,
                     completion,
+                    plain_publisher,
                 });
             }
         };
@@ -233,6 +244,24 @@ impl Engine {
         context
             .groups
             .publish(group, &context.write_backlog, &command, [completion]);
+    }
+
+    /// Gives up the held messages, because the node stops.
+    pub(in crate::engine) fn give_up_all_held(&self) {
+        for (ids, window, held) in self.redirects.take_all_held() {
+            let queue = ids.into_iter().find_map(|id| self.context.queue(id));
+            for publish in held {
+                if let Some((channel, queue)) = publish.plain_publisher.as_ref().zip(queue.as_ref())
+                {
+                    let blob = Blob::parse(&publish.blob).expect("this node has encoded it");
+                    let (queues, reason) = (std::slice::from_ref(queue), GiveUpReason::NodeStopped);
+                    self.take_back_message(channel, publish.meta, &blob, queues, reason);
+                }
+                complete::report_lost(self, std::slice::from_ref(&publish.completion));
+                let backlog = &self.context.write_backlog;
+                backlog.drain(&window, publish.blob.len());
+            }
+        }
     }
 
     /// Stages the held messages in order, for the converted queue after a switch and for the source otherwise.

@@ -1,7 +1,8 @@
 //! Admission control at the switch of a conversion.
 //!
 //! A *gated* queue parks publishes and releases none. The copy is gated from the seal on, so that nothing
-//! overtakes the parked messages of the source, which it takes over at the switch.
+//! overtakes the parked messages of the source, which it takes over at the switch. The home gates the source
+//! too, so that acks wait behind its publishes without confirms, and a stop keeps those.
 
 use std::sync::Arc;
 
