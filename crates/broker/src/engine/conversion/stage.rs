@@ -6,10 +6,12 @@ use std::time::Instant;
 
 use broker_core::Millis;
 use broker_core::channel::PublishOutcome;
+use broker_core::dead_letter::GiveUpReason;
 use broker_core::metadata::{GroupId, QueueId};
 
 use super::redirects::{HeldPublish, Stage, Target};
 use crate::client::channel_state::ChannelState;
+use crate::engine::route::Route;
 use crate::engine::{Engine, complete};
 use crate::format::batch::{
     BatchCommand, BatchCommands, Blob, EntryMeta, NewMessage, publish_targets, put_blob,
@@ -155,9 +157,12 @@ impl Engine {
             let queues = queues.iter().copied();
             queues.partition(|queue| table.diverts(QueueId(*queue)))
         };
+        let publisher = completion.plain_publisher().cloned();
         match (&diverted[..], others.is_empty()) {
             ([], _) => self.stage_one(group, &others, publish, completion),
-            ([queue], true) => self.hold_or_stage((group, QueueId(*queue)), publish, completion),
+            ([queue], true) => {
+                self.hold_or_stage((group, QueueId(*queue)), publish, completion, publisher)
+            }
             _ => {
                 let joined = Arc::new(JoinedOutcome {
                     engine: self.weak_engine.clone(),
@@ -170,7 +175,12 @@ impl Engine {
                     self.stage_one(group, &others, publish, part());
                 }
                 for queue in &diverted {
-                    self.hold_or_stage((group, QueueId(*queue)), publish, part());
+                    self.hold_or_stage(
+                        (group, QueueId(*queue)),
+                        publish,
+                        part(),
+                        publisher.clone(),
+                    );
                 }
             }
         }
@@ -181,6 +191,7 @@ impl Engine {
         routed: Target,
         (meta, message): (&EntryMeta, &NewMessage<'_>),
         completion: Completion,
+        plain_publisher: Option<Arc<ChannelState>>,
     ) {
         let mut table = self.redirects.table.write();
         let is_diverted = table.diverts(routed.1);
@@ -207,6 +218,7 @@ impl Engine {
                     meta: *meta,
                     blob,
                     completion,
+                    plain_publisher,
                 });
             }
         };
@@ -234,8 +246,26 @@ impl Engine {
             .publish(group, &context.write_backlog, &command, [completion]);
     }
 
+    /// Gives up the held messages, because the node stops.
+    pub(in crate::engine) fn give_up_all_held(&self) {
+        for (ids, window, held) in self.redirects.take_all_held() {
+            let queue = ids.into_iter().find_map(|id| self.context.queue(id));
+            for publish in held {
+                if let Some((channel, queue)) = publish.plain_publisher.as_ref().zip(queue.as_ref())
+                {
+                    let blob = Blob::parse(&publish.blob).expect("this node has encoded it");
+                    let (queues, reason) = (std::slice::from_ref(queue), GiveUpReason::NodeStopped);
+                    self.take_back_message(channel, publish.meta, &blob, queues, reason);
+                }
+                complete::report_lost(self, std::slice::from_ref(&publish.completion));
+                let backlog = &self.context.write_backlog;
+                backlog.drain(&window, publish.blob.len());
+            }
+        }
+    }
+
     /// Stages the held messages in order, for the converted queue after a switch and for the source otherwise.
-    /// Those that arrive meanwhile are still held, and so cannot overtake them.
+    /// Those that arrive meanwhile are still held, and so cannot overtake them. Parked ones follow.
     pub(super) fn release_held(&self, source: QueueId) {
         loop {
             let mut table = self.redirects.table.write();
@@ -249,6 +279,8 @@ impl Engine {
                 redirect.from
             };
             self.context.seals.end_cut(source);
+            // The source has admitted these, so the converted queue does not count them yet.
+            let are_uncounted = is_switched && !redirect.held_for_source.is_empty();
             let (held, window) = (redirect.take_held(), redirect.window.clone());
             if held.is_empty() {
                 if is_switched {
@@ -256,11 +288,18 @@ impl Engine {
                 } else {
                     table.remove(source);
                 }
+                drop(table);
+                let target = self.context.queue(queue);
+                if let Some(target) = target.filter(|target| target.admission.is_gated()) {
+                    target.admission.set_gated(false);
+                    self.release_parked(&target);
+                }
                 return;
             }
             drop(table);
             let target = self.context.queue(queue);
-            let ttl_ms = target.and_then(|target| target.admission.message_ttl_ms());
+            let ttl_ms = (target.as_ref()).and_then(|target| target.admission.message_ttl_ms());
+            let uncounted = Route::of(target.filter(|_| are_uncounted).into_iter());
             for mut publish in held {
                 // The group's leader may not have applied the switch yet, and its copy has no TTL.
                 let meta = &mut publish.meta;
@@ -268,6 +307,7 @@ impl Engine {
                 meta.expires_at = meta.expires_at.into_iter().chain(by_queue).min();
                 let blob = Blob::parse(&publish.blob).expect("this node has encoded it");
                 let message = blob.as_new_message();
+                uncounted.admit_internal(self, &message);
                 self.stage_one(
                     group,
                     &[queue.0],
