@@ -129,6 +129,8 @@ fn a_dry_run_changes_nothing_in_any_spelling() {
         http.put("/api/exchanges/%2F/q", &delayed);
         let bounded = json!({"arguments": {"x-max-length": 100}});
         http.put(&format!("{QUEUE}/arguments"), &bounded);
+        let classic = json!({"durable": true, "arguments": {"x-queue-type": "classic"}});
+        http.put("/api/queues/%2F/classic", &classic);
         let before = state(&broker);
         let to = json!({"to": {"queue": "other"}});
         let shorter = json!({"arguments": {"x-max-length": 1}, "accept_loss": true});
@@ -149,6 +151,8 @@ fn a_dry_run_changes_nothing_in_any_spelling() {
                 json!({"value": 1, "accept_loss": true}),
             ),
             ("DELETE", "queues/%2F/q/overrides/message-ttl", json!({})),
+            ("PUT", "queues/%2F/classic/conversion", json!({})),
+            ("POST", "conversions/%2F", json!({"pattern": "classic"})),
         ];
         let mut declared = strict_operations(&http);
         declared.retain(|(_, _, options)| takes(options, "dry_run"));
@@ -170,6 +174,7 @@ fn a_dry_run_changes_nothing_in_any_spelling() {
             assert_eq!(state(&broker), before, "{verb} {path}");
         }
         assert_eq!(reported, BTreeSet::from([true]));
+        assert_eq!(http.get("/api/conversions/%2F"), json!([]));
         http.post(&format!("{QUEUE}/discard?dry_run=No"), &json!({"limit": 1}));
         broker.channel().expect_ready("q", 2);
     });
