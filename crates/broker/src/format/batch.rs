@@ -1492,7 +1492,7 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(read(&stamped), Some(intent));
-        assert_eq!(read(&stamp(&stamped, 6, Timestamp(2)).unwrap()), None);
+        assert_eq!(read(&stamp(stamped, 6, Timestamp(2)).unwrap()), None);
     }
 
     #[test]
