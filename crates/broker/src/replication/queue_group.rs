@@ -30,6 +30,7 @@ use crate::format::batch::{self, BatchCommand, BatchCommands, message_bytes, pub
 use crate::format::ids::{ENTRY_ID_MAX, group_of};
 use crate::format::outcome;
 use crate::log::completion::Completion;
+use crate::log::corrections::Correction;
 use crate::log::leadership::Leadership;
 use crate::queue::{Queue, QueueDriver};
 use crate::replication::failover::resync::apply_replayed_settlements;
@@ -167,7 +168,7 @@ impl ReplicatedGroup {
         // The lease must be held before the queues are looked up.
         let is_unleased = !replication.lease.is_up_to_date();
         if entry.forwarded {
-            apply_previous_leader_commands(replication, &entry.payload);
+            apply_previous_leader_commands(replication, entry);
         }
         let answer = replication
             .local
@@ -478,9 +479,15 @@ impl Leadership for RaftGroup<ReplicatedGroup> {
 }
 
 /// Applies the removals and requeues in a batch from another node. They are the previous leader's
-/// last decisions, which that node forwards after stepping down.
-fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
-    for command in BatchCommands::of(payload).into_iter().flatten().flatten() {
+/// last decisions, which that node forwards after stepping down, or the corrections of a
+/// conversion's copy.
+fn apply_previous_leader_commands(replication: &Replication, batch: &CommittedEntry) {
+    let engine = &replication.local.engine;
+    for command in BatchCommands::of(&batch.payload)
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
         match command {
             BatchCommand::Remove {
                 queue,
@@ -488,14 +495,18 @@ fn apply_previous_leader_commands(replication: &Replication, payload: &[u8]) {
                 request: None,
             } => {
                 let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
-                let entries = Vec::from_iter(entries.map(EntryId));
-                apply_replayed_settlements(
-                    &replication.local.engine,
-                    None,
-                    QueueId(queue),
-                    &entries,
-                    Settlement::Ack,
-                );
+                let (queue, entries) = (QueueId(queue), entries.map(EntryId));
+                if let Some(copy) = engine.context.queue(queue).filter(|queue| queue.is_copy()) {
+                    // The source has counted these removals.
+                    let removals = Vec::from_iter(entries.map(|id| (id, Correction::Removed)));
+                    if let Err(error) = copy.correct(&engine.context, &removals) {
+                        return engine.fail_to_apply(batch.index, &error);
+                    }
+                    engine.refresh_size(&copy);
+                } else {
+                    let entries = Vec::from_iter(entries);
+                    apply_replayed_settlements(engine, None, queue, &entries, Settlement::Ack);
+                }
             }
             BatchCommand::Returned {
                 queue,

@@ -5,8 +5,10 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use broker::Broker;
 use broker::admin::{GroupView, ReplicaStatus};
 use broker_core::metadata::ConversionPhase;
+use broker_core::queue::RemovalReason;
 use broker_core::settings::QueueKind;
 
 use crate::clients::conversions;
@@ -63,6 +65,12 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             let messages = replica_on(cluster, machine, queue)?.messages;
             require("the number of messages", messages, count)
         }
+        Condition::CountedAcks(machine, count) => {
+            let acks = cluster.query_machine(machine, move |broker| async move {
+                counted_acks(&broker, queue)
+            })?;
+            require("the number of counted acks", acks, Some(count))
+        }
         Condition::Conversion(machine, phase) => {
             let state = conversion_on(cluster, machine, queue)?;
             require("its state", state, Some((QueueKind::Classic, phase)))
@@ -117,6 +125,14 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             (!is_cut_off(cluster, machine)?).ok_or_else(|| "the node is cut off".to_owned())
         }
     }
+}
+
+fn counted_acks(broker: &Broker, queue: Queue) -> Option<u64> {
+    let records = Vec::from_iter(broker.metadata().queues().cloned());
+    let mut records = records.iter();
+    let record = records.find(|record| record.name.as_str() == queue.name())?;
+    let view = broker.queue_view(record)?;
+    Some(view.balance.removed.get(RemovalReason::Acked))
 }
 
 fn conversion_on(

@@ -81,6 +81,8 @@ pub(crate) enum Condition {
     Closes(usize),
     /// The machine's replica of it has this many messages, including unacknowledged ones.
     Messages(Machine, u64),
+    /// The machine's statistics have this many acks for it.
+    CountedAcks(Machine, u64),
     /// The machine knows it as a classic queue whose conversion is in this phase, or that has none.
     Conversion(Machine, Option<ConversionPhase>),
     /// The machine knows it as a quorum queue.

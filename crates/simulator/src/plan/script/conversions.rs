@@ -5,7 +5,7 @@ use std::time::Duration;
 use broker_core::metadata::ConversionPhase::{Copying, Draining, Failed, Sealed};
 
 use super::Condition::{
-    Closes, Confirms, Conversion, Deliveries, Failover, Follows, IsQuorum, Messages,
+    Closes, Confirms, Conversion, CountedAcks, Deliveries, Failover, Follows, IsQuorum, Messages,
 };
 use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Wait};
 use super::{Script, isolation};
@@ -77,7 +77,12 @@ pub(super) fn all() -> Vec<Script> {
                     Do(CLIENT, Settle(Acked)),
                 ],
                 &ends_with(5),
-                &[Expect(Messages(OTHER, 5)), Expect(Messages(LEADER, 5))],
+                &[
+                    Expect(Messages(OTHER, 5)),
+                    Expect(Messages(LEADER, 5)),
+                    Expect(IsQuorum(OTHER)),
+                    Expect(CountedAcks(OTHER, 0)),
+                ],
             ],
         ),
         filled(
