@@ -247,6 +247,14 @@ impl Channel {
             .await;
     }
 
+    /// Completes [`Channel::flush_and_wait`] for the publishes that a conversion of this queue has parked.
+    async fn wait_for_gated(&mut self, queue: &Arc<Queue>) {
+        if self.node.engine.redirects.has_any() {
+            Box::pin(self.node.await_ungated(queue)).await;
+            self.flush_and_wait().await;
+        }
+    }
+
     /// Handles `confirm.select`.
     ///
     /// # Errors

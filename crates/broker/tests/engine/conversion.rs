@@ -361,3 +361,40 @@ async fn a_stop_during_the_seal_keeps_the_publishes_without_confirms() {
     };
     until("both messages are kept", || kept() == Some(2)).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_across_the_switch_removes_what_its_client_has_published_before() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let mut holder = hold_while_draining(&broker, &mut client).await;
+    // It keeps its delivery, and takes no further one.
+    holder.channel.cancel("worker").await;
+    seal(&broker).await;
+    let mut publisher = Client::connect(&broker);
+    for body in ["a", "b", "c"] {
+        publisher.publish("", "q", body);
+    }
+    let purge = publisher.channel.purge_queue(QueueName::new("q"));
+    let allow_switch = async {
+        holder.channel.ack(1, false).unwrap();
+        holder.channel.end_turn();
+    };
+    let (purged, ()) = tokio::join!(biased; purge, allow_switch);
+    assert_eq!(purged.unwrap(), 3);
+    assert_eq!(record(&broker, "q").kind, QueueKind::Quorum);
+    assert_eq!(counts(&broker, "q").messages(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_get_during_the_seal_finds_what_its_client_has_published_before() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let mut holder = hold_while_draining(&broker, &mut client).await;
+    holder.channel.cancel("worker").await;
+    seal(&broker).await;
+    let mut publisher = Client::connect(&broker);
+    publisher.publish("", "q", "parked");
+    let (vhost, queue) = (VhostName::new("/"), QueueName::new("q"));
+    let cancellation = broker.cancel_conversion(&vhost, &queue);
+    let (got, cancelled) = tokio::join!(biased; publisher.get("q"), cancellation);
+    cancelled.unwrap();
+    assert_eq!(got, Some(("parked".to_owned(), false)));
+}

@@ -23,6 +23,11 @@ impl AdmissionControl {
         self.with_state(|state| state.is_gated)
     }
 
+    /// Returns whether a thread is staging parked messages.
+    pub(crate) fn is_releasing(&self) -> bool {
+        self.with_state(|state| state.releasing)
+    }
+
     /// Returns whether a converted queue decides about the publishes for this one.
     pub(crate) fn is_replaced(&self) -> bool {
         let state = self.state.lock();

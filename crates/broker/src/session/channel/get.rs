@@ -90,6 +90,7 @@ impl Channel {
         }
         let record = self.accessible_queue(&queue)?;
         let queue = self.live_queue(&record)?;
+        self.wait_for_gated(&queue).await;
         let queue = self.node.await_deliveries_of(queue).await;
         if queue.is_stream() {
             return Err(Refusal::stream(StreamError::Get, &queue.name, &queue.vhost));

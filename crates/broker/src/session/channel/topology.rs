@@ -661,6 +661,7 @@ impl Channel {
 
     async fn purge_existing(&mut self, queue: &QueueName) -> Result<u32, Refusal> {
         let queue = self.live_queue(&*self.accessible_queue(queue)?)?;
+        self.wait_for_gated(&queue).await;
         let scope = self.state.connection.audit_scope();
         let purged = scope.run(self.node.purge(&queue)).await?;
         if let Some(group) = queue

@@ -45,6 +45,27 @@ impl Node {
         self.engine.replacement_of(queue.id)
     }
 
+    /// Waits until the publishes that only a conversion has parked for this queue are in flight. Those that
+    /// wait for its capacity stay parked.
+    pub(in crate::session) async fn await_ungated(&self, queue: &Arc<Queue>) {
+        let end = Instant::now() + SWITCH_WAIT_MAX;
+        while Instant::now() < end {
+            let replacement = self.engine.replacement_of(queue.id);
+            let target = replacement.as_ref().unwrap_or(queue);
+            if target.admission.is_unrestricted() {
+                return;
+            }
+            if !target.admission.is_gated() {
+                // The thread that has opened the gate may not have begun with this.
+                self.engine.release_parked(target);
+                if !target.admission.is_releasing() {
+                    return;
+                }
+            }
+            sleep(SWITCH_POLL_INTERVAL).await;
+        }
+    }
+
     /// Purges a queue. A copy may not follow a purge that ends during the seal, so that is repeated.
     pub(crate) async fn purge(&self, queue: &Arc<Queue>) -> Result<u64, Refusal> {
         let replacement = self.await_replacement(queue).await;
