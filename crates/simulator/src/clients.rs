@@ -43,6 +43,10 @@ const PUBLISH_INTERVAL_MAX: Duration = Duration::from_millis(900);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Publisher(Queue),
+    /// A publisher without confirms, whatever the queue's other publishers use.
+    PlainPublisher(Queue),
+    /// The same with transactions.
+    Committer(Queue),
     Consumer(Queue),
     /// A consumer of a failing queue that fails on every delivery.
     BrokenConsumer(Failing),
@@ -74,6 +78,8 @@ impl Role {
     fn queue(self) -> Queue {
         match self {
             Self::Publisher(own)
+            | Self::PlainPublisher(own)
+            | Self::Committer(own)
             | Self::Consumer(own)
             | Self::Poller(own)
             | Self::Worker(own)
@@ -100,6 +106,10 @@ impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Publisher(queue) => write!(f, "publisher to {}", queue.name()),
+            Self::PlainPublisher(queue) => {
+                write!(f, "publisher without confirms to {}", queue.name())
+            }
+            Self::Committer(queue) => write!(f, "publisher with transactions to {}", queue.name()),
             Self::Consumer(queue) => write!(f, "consumer of {}", queue.name()),
             Self::BrokenConsumer(_) => write!(f, "broken consumer of {}", self.queue().name()),
             Self::Poller(queue) => write!(f, "poller of {}", queue.name()),
@@ -299,7 +309,11 @@ impl Workload {
     /// Returns whether the client is not started again.
     pub(crate) fn is_done(&self, role: Role) -> bool {
         match role {
-            Role::Publisher(_) | Role::Topology | Role::Backup => self.is_finishing(),
+            Role::Publisher(_)
+            | Role::PlainPublisher(_)
+            | Role::Committer(_)
+            | Role::Topology
+            | Role::Backup => self.is_finishing(),
             Role::Prober => !self.is_probing(),
             Role::Discarder | Role::Purger(_) | Role::TtlChanger | Role::Converter => {
                 self.is_finishing()
@@ -408,6 +422,8 @@ async fn play(
             }
             _ => publisher::publish(connection, workload, queue).await,
         },
+        Role::PlainPublisher(_) => publisher::publish_plainly_and_stay(connection, workload).await,
+        Role::Committer(_) => publisher::commit(connection, workload).await,
         Role::Consumer(Queue::Failing(queue)) => {
             failing::work(connection, workload, queue, false).await
         }

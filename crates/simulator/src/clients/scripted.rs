@@ -51,6 +51,8 @@ impl PendingActs {
 pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
     match act {
         Act::Publish(_) | Act::PublishLarge | Act::Flood => Role::Publisher(queue),
+        Act::PublishPlain(_) => Role::PlainPublisher(queue),
+        Act::Commit(_) => Role::Committer(queue),
         Act::Get => Role::Poller(queue),
         Act::Consume
         | Act::Settle(_)
@@ -85,7 +87,7 @@ async fn follow(
     workload: &Workload,
 ) -> Result<(), Refusal> {
     match role {
-        Role::Publisher(Queue::Transactions) => connection.tx_select().await?,
+        Role::Publisher(Queue::Transactions) | Role::Committer(_) => connection.tx_select().await?,
         Role::Publisher(queue) if !queue.has_plain_publishers() => {
             connection.confirm_select().await?
         }
@@ -120,12 +122,9 @@ async fn perform(
 ) -> Result<(), Refusal> {
     let broker = connection.broker.clone();
     match *act {
-        Act::Publish(_) if queue == Queue::Transactions => {
-            let message = workload.next_id();
-            connection.publish(message, 0, None).await?;
-            publisher::commit_buffered(connection, &[message]).await?;
-        }
-        Act::Publish(count) => {
+        Act::Publish(_) if queue == Queue::Transactions => commit(connection, workload, 1).await?,
+        Act::Commit(count) => commit(connection, workload, count).await?,
+        Act::Publish(count) | Act::PublishPlain(count) => {
             for _ in 0..count {
                 publisher::publish_one(connection, workload, queue).await?;
             }
@@ -229,6 +228,18 @@ async fn perform(
         Act::Close | Act::Flood | Act::Idle | Act::Cause(_) => {}
     }
     Ok(())
+}
+
+async fn commit(
+    connection: &mut Connection,
+    workload: &Workload,
+    count: usize,
+) -> Result<(), Refusal> {
+    let messages = Vec::from_iter((0..count).map(|_| workload.next_id()));
+    for message in &messages {
+        connection.publish(*message, 0, None).await?;
+    }
+    publisher::commit_buffered(connection, &messages).await
 }
 
 /// Fails a script whose act has found no message. In an aimed run, the fault can be the cause.

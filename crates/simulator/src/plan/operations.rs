@@ -22,6 +22,10 @@ const LOG_FILL: usize = 400;
 pub(crate) enum Act {
     /// Publishes this many messages, and does not wait for their confirms.
     Publish(usize),
+    /// Publishes this many messages on a connection without confirms.
+    PublishPlain(usize),
+    /// Publishes this many messages in a transaction, and waits for its commit.
+    Commit(usize),
     /// Publishes messages that together exceed the delivery window of another node.
     PublishLarge,
     /// Succeeds at once, and then publishes as fast as it may until [`Fault::Overload`] ends.

@@ -10,7 +10,9 @@ use super::Condition::{
 use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Wait};
 use super::{Script, isolation};
 use crate::history::Step::Acked;
-use crate::plan::operations::Act::{CancelConversion, Consume, Convert, Publish, Settle, Transfer};
+use crate::plan::operations::Act::{
+    CancelConversion, Commit, Consume, Convert, Publish, PublishPlain, Settle, Transfer,
+};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::plan::{Alarm, Fault};
 use crate::queues::Queue::Converted;
@@ -48,6 +50,18 @@ pub(super) fn all() -> Vec<Script> {
             ExpectWithin(RETRY_TIME, IsQuorum(CLIENT)),
             Expect(Messages(CLIENT, messages)),
         ]
+    };
+    // The commit is answered only after the switch.
+    let commit_during_seal = |name, machine| {
+        let commits = [
+            Do(machine, Commit(2)),
+            Expect(IsQuorum(machine)),
+            Do(machine, Commit(2)),
+            End(SLOW_HOME),
+            Expect(Confirms(10)),
+            Expect(Closes(0)),
+        ];
+        filled(name, &[&sealed, &commits, &ends_with(10)])
     };
     vec![
         // The consumer stays, and gets its four deliveries again.
@@ -101,6 +115,24 @@ pub(super) fn all() -> Vec<Script> {
                 &ends_with(12),
             ],
         ),
+        filled(
+            "plain-during-seal",
+            &[
+                &sealed,
+                &[
+                    Do(LEADER, PublishPlain(2)),
+                    Do(CLIENT, PublishPlain(2)),
+                    Expect(IsQuorum(CLIENT)),
+                    Do(LEADER, PublishPlain(2)),
+                    Do(CLIENT, PublishPlain(2)),
+                    End(SLOW_HOME),
+                ],
+                &ends_with(14),
+                &[Expect(Closes(0))],
+            ],
+        ),
+        commit_during_seal("commit-on-home-during-seal", LEADER),
+        commit_during_seal("commit-during-seal", CLIENT),
         filled(
             "home-lost-during-seal",
             &[
