@@ -35,6 +35,10 @@ const OF_PREVIOUS_RELEASE: &[&str] = &["ClockReport"];
 /// An operation with more messages than this, such as a failover, is aimed at once for each kind.
 const MESSAGES_MAX: usize = 12;
 
+/// Each step of these operations is an entry in a log, so they are aimed at each [`LOG_ENTRY`].
+const STEPWISE: &[&str] = &["convert", "convert-on-follower"];
+const LOG_ENTRY: &str = "Append";
+
 #[derive(Default)]
 pub(crate) struct Enumeration {
     /// The kinds of all messages so far.
@@ -53,7 +57,10 @@ impl Enumeration {
         is_quick: bool,
     ) -> Vec<String> {
         let mut runs = Vec::new();
-        for message in [START].into_iter().chain(self.targets(sent, is_quick)) {
+        for message in [START]
+            .into_iter()
+            .chain(self.targets(operation, sent, is_quick))
+        {
             let mut faults = AimedFault::value_variants();
             if is_quick {
                 self.sampled += 1;
@@ -68,7 +75,7 @@ impl Enumeration {
         runs
     }
 
-    fn targets<'a>(&mut self, sent: &'a [String], is_quick: bool) -> Vec<&'a str> {
+    fn targets<'a>(&mut self, operation: &str, sent: &'a [String], is_quick: bool) -> Vec<&'a str> {
         let kind_of = |message: &'a str| message.split('.').next().unwrap_or_default();
         let is_replication = |kind: &str| kind.starts_with("Append");
         let kinds = sent.iter().map(|message| kind_of(message));
@@ -81,7 +88,9 @@ impl Enumeration {
             let kind = kind_of(message);
             let (is_new, is_first) = (self.kinds.insert(kind.to_owned()), own_kinds.insert(kind));
             let is_frequent = is_long || is_replication(kind);
-            if PERIODIC.contains(&kind) || is_quick && is_frequent {
+            if kind == LOG_ENTRY && STEPWISE.contains(&operation) {
+                true
+            } else if PERIODIC.contains(&kind) || is_quick && is_frequent {
                 is_new
             } else {
                 is_first || !(is_quick || is_frequent)
@@ -97,5 +106,25 @@ impl Enumeration {
         let unsent = [ENVELOPES, OF_PREVIOUS_RELEASE].concat();
         all.filter(|kind| !self.kinds.contains(kind) && !unsent.contains(&kind.as_str()))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::operations;
+
+    #[test]
+    fn a_stepwise_operation_is_aimed_at_each_log_entry() {
+        let sent = ["Append.1-2", "Heartbeat.1-2", "Append.1-2.2"].map(str::to_owned);
+        let is_aimed_at_second = |operation: &str| {
+            let runs = Enumeration::default().runs_of(operation, &sent, false);
+            runs.contains(&format!("{operation}/Append.1-2.2/lost"))
+        };
+        assert!(!is_aimed_at_second("publish"));
+        for name in STEPWISE {
+            assert!(operations::all().iter().any(|known| known.name == *name));
+            assert!(is_aimed_at_second(name));
+        }
     }
 }

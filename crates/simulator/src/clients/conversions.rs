@@ -21,11 +21,11 @@ const REQUEST_CHANCE: f64 = 0.2;
 /// The chance to cancel in one turn. It is large, so that a run has several attempts.
 const CANCEL_CHANCE: f64 = 0.3;
 
-/// Returns the type of the queue as this node knows it, and the phase of its conversion.
-pub(crate) fn state_of(
-    broker: &Broker,
-    queue: Queue,
-) -> Option<(QueueKind, Option<ConversionPhase>)> {
+/// The type of a queue, and the phase of its conversion.
+pub(crate) type State = (QueueKind, Option<ConversionPhase>);
+
+/// Returns the state of the queue as this node knows it.
+pub(crate) fn state_of(broker: &Broker, queue: Queue) -> Option<State> {
     let metadata = broker.metadata();
     let vhost = metadata.vhost(&VhostName::new(VHOST)).ok()?;
     let record = vhost.queue(queue.name())?;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::driver::{ACT_TIME, ANSWER_TIME, Driver, EVENT_TIME};
-use super::{Unmet, not_live};
+use super::health::has_no_open_conversion;
+use super::{Unmet, not_live, wait_for};
 use crate::clients::scripted::PendingActs;
 use crate::cluster::Cluster;
 use crate::environment::scheduler::now;
@@ -25,6 +26,8 @@ const FAULT_TIME: Duration = Duration::from_secs(35);
 const FAILOVER_TIME: Duration = Duration::from_secs(2);
 /// For how long the messages after a request count as caused by it. It includes an ack timeout.
 const TAP_TIME: Duration = Duration::from_millis(1_500);
+/// The same for a conversion, whose steps follow the answer to its request.
+const CONVERSION_TIME: Duration = Duration::from_secs(2);
 /// Much less than a message travels.
 const BREAKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -51,6 +54,9 @@ pub(super) fn run(cluster: &mut Cluster, run: &AimedRun) -> Result<(), Unmet> {
     if operation.afterwards == Some(Act::Declare) {
         director.perform(director.healthy, &Act::Declare);
     }
+    if operation.request.1 == Act::Convert {
+        wait_for(director.driver.cluster, has_no_open_conversion)?;
+    }
     director.driver.drain()
 }
 
@@ -72,7 +78,9 @@ impl Director<'_> {
         let network = self.driver.cluster.network.clone();
         network.replace_tap(Some(Tap::new(aim.map(|(message, _)| message.clone()))));
         let request = self.driver.start(*machine, act);
-        let tap_time = if self.driver.end_of_faults().is_none() {
+        let tap_time = if *act == Act::Convert {
+            CONVERSION_TIME
+        } else if self.driver.end_of_faults().is_none() {
             TAP_TIME
         } else {
             // The messages after an event count for as long as it has lasted.

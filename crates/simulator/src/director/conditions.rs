@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker::admin::{GroupView, ReplicaStatus};
-use broker_core::metadata::ConversionPhase;
 use broker_core::queue::RemovalReason;
 use broker_core::settings::QueueKind;
 
@@ -139,7 +138,7 @@ fn conversion_on(
     cluster: &Cluster,
     machine: Machine,
     queue: Queue,
-) -> Result<Option<(QueueKind, Option<ConversionPhase>)>, String> {
+) -> Result<Option<conversions::State>, String> {
     cluster.query_machine(machine, move |broker| async move {
         conversions::state_of(&broker, queue)
     })

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use broker::Broker;
-use broker_core::metadata::Feature;
+use broker_core::metadata::{ConversionPhase, Feature};
 
 use super::announcements::compare_announcements;
 use super::{Unmet, not_live};
 use crate::checks::stalls;
+use crate::clients::conversions;
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::history::{self, Check, Event, Place, Step};
@@ -103,6 +104,21 @@ pub(super) fn has_safe_defaults(cluster: &Cluster) -> Result<(), Unmet> {
     let flags = cluster.query(has_flag).map_err(not_live)?;
     let is_on = !flags.contains(&false);
     is_on.ok_or_else(|| not_live("a node lacks the flag of this release".to_owned()))
+}
+
+/// Returns what each node knows of the type of [`Queue::Converted`], and of its conversion.
+fn conversion_states(cluster: &Cluster) -> Result<Vec<Option<conversions::State>>, Unmet> {
+    let state: fn(&Broker, &Plan) -> Option<conversions::State> =
+        |broker, _| conversions::state_of(broker, Queue::Converted);
+    cluster.query(state).map_err(not_live)
+}
+
+/// Succeeds if no node knows of a conversion that has neither ended nor failed.
+pub(super) fn has_no_open_conversion(cluster: &Cluster) -> Result<(), Unmet> {
+    let states = conversion_states(cluster)?;
+    let mut phases = states.iter().flatten().filter_map(|(_, phase)| *phase);
+    let has_ended = phases.all(|phase| phase == ConversionPhase::Failed);
+    has_ended.ok_or_else(|| not_live(format!("a conversion does not end: {states:?}")))
 }
 
 /// Succeeds if this has happened in the queue to a message that was published after `since`.

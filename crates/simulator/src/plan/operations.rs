@@ -137,7 +137,14 @@ impl Operation {
 
 /// Returns all operations.
 pub(crate) fn all() -> Vec<Operation> {
-    [messages(), consumers(), removals(), cluster()].concat()
+    [
+        messages(),
+        consumers(),
+        removals(),
+        cluster(),
+        conversions(),
+    ]
+    .concat()
 }
 
 fn messages() -> Vec<Operation> {
@@ -285,5 +292,17 @@ fn cluster() -> Vec<Operation> {
         event("replace-node", Fault::Replace(OTHER))
             .after(LEADER, Act::Publish(LOG_FILL))
             .after(LEADER, Act::Send(Request::Purge)),
+    ]
+}
+
+/// The consumer holds deliveries at the switch.
+fn conversions() -> Vec<Operation> {
+    let convert = |name| Operation::new(name, Queue::Converted, Act::Convert).filled();
+    vec![
+        convert("convert").consumed(),
+        convert("convert-on-follower")
+            .after(LEADER, Act::Transfer)
+            .consumed()
+            .after(CLIENT, Act::Settle(Step::Acked)),
     ]
 }
