@@ -211,6 +211,8 @@ struct WorkloadState {
     /// Whether the publishers send as much as their nodes read.
     is_flooding: bool,
     is_pipeline_drained: bool,
+    /// Whether the director waits for the switch of [`Queue::Converted`].
+    is_conversion_demanded: bool,
     /// Whether the administrator has undone its last action.
     is_administrator_done: bool,
     /// The number of faults that keep the consumers of the last stage away.
@@ -273,6 +275,11 @@ impl Workload {
             self.state
                 .with(|state| state.jobs.is_in_outage = is_in_outage);
         }
+    }
+
+    /// Makes the operator request the conversion in every turn, and cancel it no more.
+    pub(crate) fn demand_conversion(&self) {
+        self.state.with(|state| state.is_conversion_demanded = true);
     }
 
     pub(crate) fn set_probing(&self, is_probing: bool) {

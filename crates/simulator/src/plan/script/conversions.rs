@@ -161,6 +161,33 @@ pub(super) fn all() -> Vec<Script> {
             ],
         ),
         filled(
+            "member-emptied-during-seal",
+            &[
+                &sealed,
+                &[
+                    Begin(Fault::LoseDirectory(OTHER)),
+                    End(SLOW_HOME),
+                    End(Fault::LoseDirectory(OTHER)),
+                ],
+                &ends_with(6),
+                &[ExpectWithin(RETRY_TIME, Messages(OTHER, 6))],
+            ],
+        ),
+        filled(
+            "home-emptied-after-switch",
+            &[
+                &[
+                    Do(CLIENT, Convert),
+                    Expect(IsQuorum(CLIENT)),
+                    Begin(Fault::LoseDirectory(LEADER)),
+                    Expect(Failover),
+                    End(Fault::LoseDirectory(LEADER)),
+                    ExpectWithin(RETRY_TIME, Messages(LEADER, 6)),
+                ],
+                &ends_with(6),
+            ],
+        ),
+        filled(
             "switch-missed-by-node",
             &[
                 &[Begin(isolation(OTHER)), Do(CLIENT, Convert)],
