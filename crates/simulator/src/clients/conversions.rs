@@ -21,11 +21,11 @@ const REQUEST_CHANCE: f64 = 0.2;
 /// The chance to cancel in one turn. It is large, so that a run has several attempts.
 const CANCEL_CHANCE: f64 = 0.3;
 
-/// Returns the type of the queue as this node knows it, and the phase of its conversion.
-pub(crate) fn state_of(
-    broker: &Broker,
-    queue: Queue,
-) -> Option<(QueueKind, Option<ConversionPhase>)> {
+/// The type of a queue, and the phase of its conversion.
+pub(crate) type State = (QueueKind, Option<ConversionPhase>);
+
+/// Returns the state of the queue as this node knows it.
+pub(crate) fn state_of(broker: &Broker, queue: Queue) -> Option<State> {
     let metadata = broker.metadata();
     let vhost = metadata.vhost(&VhostName::new(VHOST)).ok()?;
     let record = vhost.queue(queue.name())?;
@@ -41,9 +41,10 @@ pub(super) async fn take_turn(broker: &Broker, workload: &Workload) {
         return;
     };
     let is_open = phase.is_some_and(|phase| phase != ConversionPhase::Failed);
-    let result = if is_open && rand::random_bool(CANCEL_CHANCE) {
+    let is_demanded = workload.state.with(|state| state.is_conversion_demanded);
+    let result = if is_open && !is_demanded && rand::random_bool(CANCEL_CHANCE) {
         cancel(broker, queue).await
-    } else if !is_open && rand::random_bool(REQUEST_CHANCE) {
+    } else if !is_open && (is_demanded || rand::random_bool(REQUEST_CHANCE)) {
         request(broker, queue).await
     } else {
         return;

@@ -22,6 +22,10 @@ const LOG_FILL: usize = 400;
 pub(crate) enum Act {
     /// Publishes this many messages, and does not wait for their confirms.
     Publish(usize),
+    /// Publishes this many messages on a connection without confirms.
+    PublishPlain(usize),
+    /// Publishes this many messages in a transaction, and waits for its commit.
+    Commit(usize),
     /// Publishes messages that together exceed the delivery window of another node.
     PublishLarge,
     /// Succeeds at once, and then publishes as fast as it may until [`Fault::Overload`] ends.
@@ -133,7 +137,14 @@ impl Operation {
 
 /// Returns all operations.
 pub(crate) fn all() -> Vec<Operation> {
-    [messages(), consumers(), removals(), cluster()].concat()
+    [
+        messages(),
+        consumers(),
+        removals(),
+        cluster(),
+        conversions(),
+    ]
+    .concat()
 }
 
 fn messages() -> Vec<Operation> {
@@ -281,5 +292,17 @@ fn cluster() -> Vec<Operation> {
         event("replace-node", Fault::Replace(OTHER))
             .after(LEADER, Act::Publish(LOG_FILL))
             .after(LEADER, Act::Send(Request::Purge)),
+    ]
+}
+
+/// The consumer holds deliveries at the switch.
+fn conversions() -> Vec<Operation> {
+    let convert = |name| Operation::new(name, Queue::Converted, Act::Convert).filled();
+    vec![
+        convert("convert").consumed(),
+        convert("convert-on-follower")
+            .after(LEADER, Act::Transfer)
+            .consumed()
+            .after(CLIENT, Act::Settle(Step::Acked)),
     ]
 }

@@ -5,12 +5,14 @@ use std::time::Duration;
 use broker_core::metadata::ConversionPhase::{Copying, Draining, Failed, Sealed};
 
 use super::Condition::{
-    Closes, Confirms, Conversion, Deliveries, Failover, Follows, IsQuorum, Messages,
+    Closes, Confirms, Conversion, CountedAcks, Deliveries, Failover, Follows, IsQuorum, Messages,
 };
 use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Wait};
 use super::{Script, isolation};
 use crate::history::Step::Acked;
-use crate::plan::operations::Act::{CancelConversion, Consume, Convert, Publish, Settle, Transfer};
+use crate::plan::operations::Act::{
+    CancelConversion, Commit, Consume, Convert, Publish, PublishPlain, Settle, Transfer,
+};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::plan::{Alarm, Fault};
 use crate::queues::Queue::Converted;
@@ -49,6 +51,18 @@ pub(super) fn all() -> Vec<Script> {
             Expect(Messages(CLIENT, messages)),
         ]
     };
+    // The commit is answered only after the switch.
+    let commit_during_seal = |name, machine| {
+        let commits = [
+            Do(machine, Commit(2)),
+            Expect(IsQuorum(machine)),
+            Do(machine, Commit(2)),
+            End(SLOW_HOME),
+            Expect(Confirms(10)),
+            Expect(Closes(0)),
+        ];
+        filled(name, &[&sealed, &commits, &ends_with(10)])
+    };
     vec![
         // The consumer stays, and gets its four deliveries again.
         filled(
@@ -77,7 +91,12 @@ pub(super) fn all() -> Vec<Script> {
                     Do(CLIENT, Settle(Acked)),
                 ],
                 &ends_with(5),
-                &[Expect(Messages(OTHER, 5)), Expect(Messages(LEADER, 5))],
+                &[
+                    Expect(Messages(OTHER, 5)),
+                    Expect(Messages(LEADER, 5)),
+                    Expect(IsQuorum(OTHER)),
+                    Expect(CountedAcks(OTHER, 0)),
+                ],
             ],
         ),
         filled(
@@ -96,6 +115,24 @@ pub(super) fn all() -> Vec<Script> {
                 &ends_with(12),
             ],
         ),
+        filled(
+            "plain-during-seal",
+            &[
+                &sealed,
+                &[
+                    Do(LEADER, PublishPlain(2)),
+                    Do(CLIENT, PublishPlain(2)),
+                    Expect(IsQuorum(CLIENT)),
+                    Do(LEADER, PublishPlain(2)),
+                    Do(CLIENT, PublishPlain(2)),
+                    End(SLOW_HOME),
+                ],
+                &ends_with(14),
+                &[Expect(Closes(0))],
+            ],
+        ),
+        commit_during_seal("commit-on-home-during-seal", LEADER),
+        commit_during_seal("commit-during-seal", CLIENT),
         filled(
             "home-lost-during-seal",
             &[
@@ -121,6 +158,33 @@ pub(super) fn all() -> Vec<Script> {
                     ExpectWithin(RETRY_TIME, Confirms(8)),
                 ],
                 &ends_with(8),
+            ],
+        ),
+        filled(
+            "member-emptied-during-seal",
+            &[
+                &sealed,
+                &[
+                    Begin(Fault::LoseDirectory(OTHER)),
+                    End(SLOW_HOME),
+                    End(Fault::LoseDirectory(OTHER)),
+                ],
+                &ends_with(6),
+                &[ExpectWithin(RETRY_TIME, Messages(OTHER, 6))],
+            ],
+        ),
+        filled(
+            "home-emptied-after-switch",
+            &[
+                &[
+                    Do(CLIENT, Convert),
+                    Expect(IsQuorum(CLIENT)),
+                    Begin(Fault::LoseDirectory(LEADER)),
+                    Expect(Failover),
+                    End(Fault::LoseDirectory(LEADER)),
+                    ExpectWithin(RETRY_TIME, Messages(LEADER, 6)),
+                ],
+                &ends_with(6),
             ],
         ),
         filled(
