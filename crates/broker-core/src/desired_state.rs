@@ -8,6 +8,7 @@ mod check;
 mod consent;
 mod displaced;
 mod plan;
+mod planning_cache;
 mod prune;
 mod references;
 mod sets;
@@ -22,6 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub use self::check::Violation;
 pub use self::consent::spent_consents;
 pub use self::plan::{FilePlan, ObjectChange};
+pub use self::planning_cache::PlanningCache;
 pub use self::references::references_in;
 pub use self::sets::{Policymaker, Surroundings, words_of};
 use crate::consequences::Loss;
@@ -117,7 +119,8 @@ impl DesiredState {
 
     /// Returns a value that changes with the objects that the files name or have created, and with those
     /// on which their policies may be displaced. Unlike a plan, it takes no copy of the metadata.
-    pub fn fingerprint(&self, metadata: &Metadata) -> u64 {
+    pub fn fingerprint(&self, metadata: &Metadata, cache: &mut PlanningCache) -> u64 {
+        cache.forget_outdated(metadata);
         let mut hasher = DefaultHasher::new();
         let recorded = metadata.objects_of_set(&self.set_id(FileOwner::Broker));
         metadata
@@ -158,9 +161,9 @@ impl DesiredState {
                     .hash(&mut hasher),
             }
         }
-        for comparison in displaced::comparisons(&self.policies, metadata) {
+        for comparison in displaced::comparisons(&self.policies, metadata, &mut cache.holders) {
             for object in comparison.candidates {
-                (object.name, object.policy).hash(&mut hasher);
+                (object.name(), &*object.policy).hash(&mut hasher);
             }
         }
         for (_, policy) in displaced::foreign_additive(self, metadata) {

@@ -52,6 +52,7 @@ mod reconfigure;
 mod record;
 mod redeclaration;
 mod resize;
+mod set_entries;
 mod size_limits;
 mod snapshot;
 mod user;

@@ -414,6 +414,13 @@ impl PolicyList {
         self.ranked.get(self.position(name)?)
     }
 
+    /// Returns the policies with these names, highest priority first.
+    pub(crate) fn named<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<&Policy> {
+        let mut positions = Vec::from_iter(names.filter_map(|name| self.position(name)));
+        positions.sort_unstable();
+        positions.into_iter().map(|at| &self.ranked[at]).collect()
+    }
+
     fn position(&self, name: &str) -> Option<usize> {
         Some(self.count_before(*self.priorities.get(name)?, name))
     }

@@ -2,12 +2,13 @@
 //! the HTTP API for those that a client sends.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use auth::{HashedPassword, HashingAlgorithm};
 use broker::{Broker, FILE_REVISIONS_PREFIX};
 use broker_core::consequences::{self, Effect, Losses, PlannedConversion, Transition, Warning};
 use broker_core::definitions::{ImportError, ImportNote, ImportedObject};
-use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange};
+use broker_core::desired_state::{DesiredState, FilePlan, ObjectChange, PlanningCache};
 use broker_core::metadata::{FileOwner, Metadata, MetadataChange, QueueId};
 use broker_core::refusal::ResourceKind;
 use broker_core::value_checks;
@@ -70,15 +71,20 @@ impl PlannedFiles {
         owner: FileOwner,
         algorithm: HashingAlgorithm,
         unchanged: UnchangedFiles,
+        cache: &mut PlanningCache,
     ) -> Result<Self, FilesError> {
-        let before = broker.metadata().clone();
+        cache.forget_outdated(broker.metadata());
+        let before = cache.copy_of(&broker.metadata());
         if let Some(conflict) = state.conflict(&before, owner) {
             return Err(FilesError::Invalid(conflict));
         }
         let plan = state
-            .plan(&before, owner, |stored, password| {
-                HashedPassword::hash_for_storage(algorithm, stored, password)
-            })
+            .plan_among_sets(
+                &before,
+                owner,
+                |stored, password| HashedPassword::hash_for_storage(algorithm, stored, password),
+                cache,
+            )
             .map_err(FilesError::Refused)?;
         let mut found = Vec::new();
         if let Some(change) = &plan.change {
@@ -220,13 +226,13 @@ fn deleted_empty_queue(found: &consequences::Consequence, before: &Metadata) -> 
 /// Returns the consequences of a change. It waits for the queues' leaders, so it must run on the blocking pool.
 fn wait_for_preview(
     broker: &Broker,
-    before: Metadata,
-    after: Metadata,
+    before: Arc<Metadata>,
+    after: Arc<Metadata>,
 ) -> Result<Vec<consequences::Consequence>, FilesError> {
     let broker = broker.clone();
     // In a task, the timers of the preview end without a panic if the runtime shuts down.
     let preview = tokio::spawn(async move {
-        let (before, after) = (&before, &after);
+        let (before, after) = (&*before, &*after);
         broker.preview(&Transition { before, after }).await
     });
     let preview = tokio::runtime::Handle::current()

@@ -52,7 +52,7 @@ use fingerprints::{
     policies_fingerprint, secret_files_fingerprint,
 };
 use live_keys::{is_live, merge_live};
-use policies::SetState;
+use policies::{SetPass, SetState};
 use policy_sets::Scope;
 
 /// How soon a refused certificate of cluster links is tried again. It may not have been valid yet.
@@ -126,6 +126,8 @@ pub(crate) struct Reloader<'a> {
     is_configuration_waiting_for_tls: bool,
     /// Every set of policy files that this run has known. The first is the one without a name.
     sets: Vec<SetState>,
+    /// It is empty between the passes over `sets`.
+    set_pass: SetPass,
     /// The files with the passwords of the users in the policy files.
     password_files: Vec<PathBuf>,
     passwords: ChangeDetector,
@@ -160,6 +162,7 @@ impl<'a> Reloader<'a> {
             has_accepted_links: false,
             blank_files: BlankFiles::new(loaded),
             are_policies_due: false,
+            set_pass: SetPass::default(),
             has_new_definitions: false,
             vhost_defaults: VhostDefaults::new(&settings.limits.vhost_defaults),
             settings,

@@ -4,34 +4,91 @@
 //! client can therefore switch off a policy of the files without changing anything that they name.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use super::DesiredState;
 use crate::definitions::{ImportNote, ImportedObject};
 use crate::metadata::{FileObject, FilePolicy, Metadata, Vhost};
-use crate::names::VhostName;
+use crate::names::{ExchangeName, QueueName, VhostName};
 use crate::policy::{Policy, PolicyScope};
 use crate::settings::QueueKind;
 
-/// A queue or an exchange whose policy the files do not name.
-pub(super) struct Candidate<'a> {
-    pub(super) name: &'a str,
-    /// `None` for an exchange.
-    kind: Option<QueueKind>,
-    pub(super) policy: &'a str,
+/// A queue or an exchange that has a policy.
+#[derive(Clone)]
+pub(super) struct Candidate {
+    object: Holder,
+    pub(super) policy: Arc<str>,
 }
 
-/// The policies that the files have in one scope of a vhost, and the objects that have others.
+#[derive(Clone)]
+enum Holder {
+    Queue(QueueName, QueueKind),
+    Exchange(ExchangeName),
+}
+
+impl Candidate {
+    pub(super) fn name(&self) -> &str {
+        match &self.object {
+            Holder::Queue(name, _) => name.as_str(),
+            Holder::Exchange(name) => name.as_str(),
+        }
+    }
+}
+
+/// The objects of one vhost that have a policy of one scope. Each is listed under every prefix of such a
+/// policy's pattern with which its name begins.
+type ByPrefix = FxHashMap<Box<str>, Vec<Candidate>>;
+
+/// Finds the objects that a policy may match. It passes over each vhost once, when first asked about it,
+/// and is valid for one state of the metadata.
+#[derive(Default)]
+pub(super) struct PolicyHolders(BTreeMap<(VhostName, PolicyScope), ByPrefix>);
+
+impl PolicyHolders {
+    fn of(&mut self, vhost: &Vhost, scope: PolicyScope) -> &ByPrefix {
+        self.0
+            .entry((vhost.name().clone(), scope))
+            .or_insert_with(|| by_prefix(vhost, scope))
+    }
+}
+
+fn by_prefix(vhost: &Vhost, scope: PolicyScope) -> ByPrefix {
+    #[cfg(test)]
+    super::planning_cache::WHOLE_PASSES.with(|count| count.set(count.get() + 1));
+    let (mut lists, mut lengths) = (ByPrefix::default(), BTreeSet::new());
+    for policy in vhost.policies(scope).iter() {
+        let prefix = policy.pattern.prefix();
+        lists.insert(prefix.into(), Vec::new());
+        lengths.insert(prefix.len());
+    }
+    for object in objects_with_policy(vhost, scope) {
+        for &length in &lengths {
+            if let Some(prefix) = object.name().get(..length)
+                && let Some(list) = lists.get_mut(prefix)
+            {
+                list.push(object.clone());
+            }
+        }
+    }
+    lists
+}
+
+/// The policies that the files have in one scope of a vhost, and the objects that they may match, but
+/// that have others.
 pub(super) struct Comparison<'a> {
     vhost: &'a VhostName,
     scope: PolicyScope,
     named: Vec<&'a Policy>,
-    pub(super) candidates: Vec<Candidate<'a>>,
+    pub(super) candidates: Vec<Candidate>,
 }
 
 /// Returns what [`notes`] has to compare. It matches no pattern.
 pub(super) fn comparisons<'a>(
     policies: &[FilePolicy],
     metadata: &'a Metadata,
+    holders: &mut PolicyHolders,
 ) -> Vec<Comparison<'a>> {
     let mut found = Vec::new();
     for scope in [PolicyScope::User, PolicyScope::Operator] {
@@ -47,10 +104,16 @@ pub(super) fn comparisons<'a>(
                 continue;
             };
             let all = vhost.policies(scope);
-            let named = Vec::from_iter(all.iter().filter(|own| names.contains(&*own.name)));
+            let named = all.named(names.iter().copied());
             if named.len() < all.len() {
-                let mut candidates = objects_with_policy(vhost, scope);
-                candidates.retain(|own| !names.contains(own.policy));
+                let lists = holders.of(vhost, scope);
+                let prefixes =
+                    BTreeSet::from_iter(named.iter().map(|policy| policy.pattern.prefix()));
+                let listed = prefixes.into_iter().filter_map(|prefix| lists.get(prefix));
+                let foreign = listed
+                    .flatten()
+                    .filter(|object| !names.contains(&*object.policy));
+                let candidates = Vec::from_iter(foreign.cloned());
                 found.push(Comparison {
                     vhost: vhost.name(),
                     scope,
@@ -63,40 +126,38 @@ pub(super) fn comparisons<'a>(
     found
 }
 
-fn objects_with_policy(vhost: &Vhost, scope: PolicyScope) -> Vec<Candidate<'_>> {
-    let queues = vhost.queues().filter_map(|own| {
+fn objects_with_policy(vhost: &Vhost, scope: PolicyScope) -> impl Iterator<Item = Candidate> {
+    let queues = vhost.queues().filter_map(move |queue| {
         let policy = match scope {
-            PolicyScope::User => own.policy.as_deref()?,
-            PolicyScope::Operator => own.operator_policy.as_deref()?,
+            PolicyScope::User => queue.policy.clone()?,
+            PolicyScope::Operator => queue.operator_policy.clone()?,
         };
-        Some(Candidate {
-            name: own.name.as_str(),
-            kind: Some(own.kind),
-            policy,
-        })
+        let object = Holder::Queue(queue.name.clone(), queue.kind);
+        Some(Candidate { object, policy })
     });
-    let exchanges = vhost.exchanges().filter_map(|own| {
-        let record = own.record();
+    let exchanges = vhost.exchanges().filter_map(move |exchange| {
+        let record = exchange.record();
         let policy = record
             .policy
-            .as_deref()
+            .clone()
             .filter(|_| scope == PolicyScope::User)?;
-        Some(Candidate {
-            name: record.name.as_str(),
-            kind: None,
-            policy,
-        })
+        let object = Holder::Exchange(record.name.clone());
+        Some(Candidate { object, policy })
     });
-    queues.chain(exchanges).collect()
+    queues.chain(exchanges)
 }
 
 /// Returns a note for each policy that displaces one of these, with the first object as an example.
-pub(super) fn notes(policies: &[FilePolicy], metadata: &Metadata) -> Vec<ImportNote> {
+pub(super) fn notes(
+    policies: &[FilePolicy],
+    metadata: &Metadata,
+    holders: &mut PolicyHolders,
+) -> Vec<ImportNote> {
     let mut notes = Vec::new();
-    for mut comparison in comparisons(policies, metadata) {
+    for mut comparison in comparisons(policies, metadata, holders) {
         comparison
             .candidates
-            .sort_by_key(|own| (own.policy, own.name));
+            .sort_by(|one, next| (&*one.policy, one.name()).cmp(&(&*next.policy, next.name())));
         for objects in comparison
             .candidates
             .chunk_by(|one, next| one.policy == next.policy)
@@ -108,19 +169,25 @@ pub(super) fn notes(policies: &[FilePolicy], metadata: &Metadata) -> Vec<ImportN
 }
 
 impl Comparison<'_> {
-    fn note(&self, object: &Candidate<'_>) -> Option<ImportNote> {
+    fn note(&self, candidate: &Candidate) -> Option<ImportNote> {
         let mut ordinary = self.named.iter().filter(|own| !own.is_additive);
-        let displaced = ordinary.find(|policy| match object.kind {
-            Some(kind) => policy.applies_to_queue(object.name, kind),
-            None => policy.applies_to_exchange(object.name),
-        })?;
-        let kind = object.kind.map_or("exchange", |_| "queue");
+        let name = candidate.name();
+        let (kind, displaced) = match &candidate.object {
+            Holder::Queue(_, kind) => (
+                "queue",
+                ordinary.find(|policy| policy.applies_to_queue(name, *kind))?,
+            ),
+            Holder::Exchange(_) => (
+                "exchange",
+                ordinary.find(|policy| policy.applies_to_exchange(name))?,
+            ),
+        };
         Some(ImportNote {
-            object: ImportedObject::policy(self.vhost, self.scope, object.policy),
+            object: ImportedObject::policy(self.vhost, self.scope, &candidate.policy),
             reason: format!(
-                "it applies to {kind} '{}' instead of the files' policy '{}'; delete it, lower its \
+                "it applies to {kind} '{name}' instead of the files' policy '{}'; delete it, lower its \
                  priority, or add it to the files",
-                object.name, displaced.name
+                displaced.name
             ),
         })
     }
@@ -135,14 +202,13 @@ pub(super) fn foreign_additive<'a>(
         let policies = vhost.policies(PolicyScope::User).additive();
         policies.map(move |policy| (vhost, policy))
     };
-    let mut found = Vec::from_iter(metadata.vhosts().flat_map(additive));
-    if !found.is_empty() {
-        let named = state.named_objects();
-        found.retain(|(vhost, policy)| {
-            named.contains(&FileObject::Vhost(vhost.name().clone()))
-                && !named.contains(&policy_object(vhost, policy))
-        });
-    }
+    let named = state.named_objects();
+    let vhosts = named.iter().filter_map(|object| match object {
+        FileObject::Vhost(name) => metadata.vhost(name).ok(),
+        _ => None,
+    });
+    let mut found = Vec::from_iter(vhosts.flat_map(additive));
+    found.retain(|(vhost, policy)| !named.contains(&policy_object(vhost, policy)));
     found
 }
 

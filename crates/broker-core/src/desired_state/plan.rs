@@ -1,7 +1,10 @@
 //! Plans the change that brings the metadata to a desired state.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use super::displaced::PolicyHolders;
+use super::planning_cache::{PlanningCache, copy};
 use super::sets::has_fields;
 use super::type_changes::{self, TypeChange};
 use super::{DesiredState, displaced, entries, has_only_name, prune};
@@ -40,7 +43,7 @@ pub struct FilePlan {
     /// The number of existing objects that would be adopted, or move here from another set.
     pub adopted: usize,
     /// The metadata after the change.
-    pub after: Metadata,
+    pub after: Arc<Metadata>,
 }
 
 impl FilePlan {
@@ -112,11 +115,58 @@ impl DesiredState {
         owner: FileOwner,
         hash: impl Fn(Option<&UserRecord>, &str) -> (Box<str>, Box<str>),
     ) -> Result<FilePlan, Box<ImportError>> {
+        self.plan_among_sets(metadata, owner, hash, &mut PlanningCache::default())
+    }
+
+    /// Like [`plan`](Self::plan), for one of several sets. Those without a change share one copy of the
+    /// metadata, provided that each plan is dropped before the next one is made.
+    ///
+    /// # Errors
+    /// The first object that would be refused.
+    pub fn plan_among_sets(
+        &self,
+        metadata: &Metadata,
+        owner: FileOwner,
+        hash: impl Fn(Option<&UserRecord>, &str) -> (Box<str>, Box<str>),
+        cache: &mut PlanningCache,
+    ) -> Result<FilePlan, Box<ImportError>> {
+        cache.forget_outdated(metadata);
+        let holders = &mut cache.holders;
+        // A used copy only shows that there is nothing to do. A change or a refusal comes from a new one.
+        let unchanged = cache.scratch.take().and_then(|used| {
+            let scratch = Arc::try_unwrap(used).ok()?;
+            let plan = self
+                .plan_on(metadata, scratch, owner, &hash, holders)
+                .ok()?;
+            plan.change.is_none().then_some(plan)
+        });
+        let plan = match unchanged {
+            Some(plan) => plan,
+            None => self.plan_on(metadata, copy(metadata), owner, &hash, holders)?,
+        };
+        if plan.change.is_none() {
+            cache.scratch = Some(Arc::clone(&plan.after));
+        } else {
+            // Applying the change needs the memory, and outdates the cache.
+            *cache = PlanningCache::default();
+        }
+        Ok(plan)
+    }
+
+    /// Tries the changes on `scratch`, which is a copy of `metadata`. `holders` are those of `metadata`.
+    fn plan_on(
+        &self,
+        metadata: &Metadata,
+        scratch: Metadata,
+        owner: FileOwner,
+        hash: HashPassword<'_>,
+        holders: &mut PolicyHolders,
+    ) -> Result<FilePlan, Box<ImportError>> {
         self.check_set(metadata).map_err(unnamed_error)?;
         let (named, set) = (self.named_objects(), self.set_id(owner));
         let conversions = self.type_changes(metadata);
         let mut planner = Planner {
-            after: metadata.clone(),
+            after: scratch,
             retyped: conversions.iter().map(TypeChange::queue).collect(),
             kept: Vec::new(),
             removed: Vec::new(),
@@ -130,7 +180,7 @@ impl DesiredState {
         // Removals come first, so that a renamed queue fits under a limit on queues.
         prune::remove_unnamed(self, &named, &set, &mut planner)?;
         self.change_arguments(&mut planner)?;
-        let mut definitions = self.definitions_for(&planner.after, owner, &hash);
+        let mut definitions = self.definitions_for(&planner.after, owner, hash);
         let waiting = self.take_waiting_bindings(&mut definitions, &planner.after);
         if let Some(queues) = &mut definitions.queues {
             queues.retain(|queue| !planner.is_retyped(queue));
@@ -171,7 +221,15 @@ impl DesiredState {
         for change in &conversions {
             converted.extend(change.plan(&mut planner)?);
         }
-        let notes = displaced::notes(&self.policies, &planner.after);
+        let notes = if planner.changes.is_empty() {
+            displaced::notes(&self.policies, metadata, holders)
+        } else {
+            displaced::notes(
+                &self.policies,
+                &planner.after,
+                &mut PolicyHolders::default(),
+            )
+        };
         planner.kept.extend(notes);
         let notes = displaced::additive_notes(self, &planner.after);
         planner.kept.extend(notes);
@@ -557,7 +615,7 @@ impl Planner {
             waiting: Vec::new(),
             doubtful: self.doubtful,
             adopted: adopted_count,
-            after: self.after,
+            after: Arc::new(self.after),
         }
     }
 }

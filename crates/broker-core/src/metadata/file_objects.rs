@@ -305,7 +305,7 @@ impl Metadata {
     /// Ends the records of the objects that these events have removed.
     pub(super) fn forget_file_objects(&mut self, events: &[MetadataEvent]) {
         use MetadataEvent as E;
-        if self.files.owners.is_empty() && self.files.sets.entries.is_empty() {
+        if self.files.owners.is_empty() && self.files.sets.entries.all().is_empty() {
             return;
         }
         let mut may_have_removed_others = false;
@@ -333,9 +333,11 @@ impl Metadata {
             let mut owners = std::mem::take(&mut self.files.owners);
             owners.retain(|object, _| self.has_object(object));
             self.files.owners = owners;
-            let mut entries = std::mem::take(&mut self.files.sets.entries);
-            entries.retain(|object, _| self.has_object(object));
-            self.files.sets.entries = entries;
+            let recorded = self.files.sets.entries.all().keys();
+            let gone = Vec::from_iter(recorded.filter(|object| !self.has_object(object)).cloned());
+            for object in &gone {
+                self.files.sets.entries.remove(object);
+            }
         }
     }
 }

@@ -67,8 +67,14 @@ impl Metadata {
             names.insert(&file.policy.name);
         }
         for ((vhost, scope), mut names) in lists {
-            let current = self.vhost(vhost)?.policies(scope).iter();
-            let kept = current.filter(|policy| policy.origin != PolicyOrigin::File);
+            let current = self.vhost(vhost)?.policies(scope);
+            // Far from the limit, a set is spared the pass over the policies of the others.
+            if names.len() + current.len() <= POLICIES_PER_VHOST_MAX {
+                continue;
+            }
+            let kept = current
+                .iter()
+                .filter(|policy| policy.origin != PolicyOrigin::File);
             names.extend(kept.map(|policy| &*policy.name));
             check(names.len())?;
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::file_objects::as_pairs;
+use super::set_entries::SetEntries;
 use super::{FileObject, FileOwner, Metadata, ParameterAuthor};
 use crate::policy::{PolicyOrigin, PolicyScope};
 
@@ -134,15 +135,14 @@ impl SetChanges {
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct SetRecords {
-    #[serde(with = "as_pairs")]
-    pub(super) entries: BTreeMap<FileObject, SetEntry>,
+    pub(super) entries: SetEntries,
     #[serde(with = "as_pairs")]
     files: SetFiles,
 }
 
 impl SetRecords {
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.files.is_empty()
+        self.entries.all().is_empty() && self.files.is_empty()
     }
 }
 
@@ -161,9 +161,9 @@ impl Metadata {
 
     /// Returns the objects that belong to a set.
     pub fn objects_of_set(&self, set: &SetId) -> BTreeMap<FileObject, SetEntry> {
-        if set.name.is_some() {
+        if let Some(name) = &set.name {
             // Only a set without a name has objects without a record.
-            let recorded = self.files.sets.entries.iter();
+            let recorded = self.files.sets.entries.of_name(name);
             return recorded
                 .filter(|(_, entry)| entry.set == *set)
                 .map(|(object, entry)| (object.clone(), entry.clone()))
@@ -179,6 +179,7 @@ impl Metadata {
             .files
             .sets
             .entries
+            .all()
             .keys()
             .chain(self.files.owners.keys());
         let all = recorded.cloned().chain(self.read_only_objects());
@@ -186,7 +187,7 @@ impl Metadata {
     }
 
     pub(crate) fn set_entry(&self, object: &FileObject) -> Option<SetEntry> {
-        match self.files.sets.entries.get(object) {
+        match self.files.sets.entries.all().get(object) {
             Some(entry) => Some(entry.clone()),
             None if self.is_read_only(object) => Some(SetEntry::implied(FileOwner::Broker)),
             None => self.owner_of(object).map(SetEntry::implied),
@@ -268,7 +269,7 @@ impl Metadata {
         files.retain(|name, names| {
             let is_of_set =
                 |entry: &SetEntry| entry.set.owner == FileOwner::Broker && entry.set.name == *name;
-            !names.is_empty() || entries.values().any(is_of_set)
+            !names.is_empty() || entries.all().values().any(is_of_set)
         });
     }
 }

@@ -6,7 +6,7 @@ mod authorization;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use broker_core::desired_state::DesiredState;
+use broker_core::desired_state::{DesiredState, PlanningCache};
 use broker_core::metadata::{FileOwner, MetadataChange, SetId};
 use serde_json::{Value, json};
 
@@ -55,13 +55,14 @@ async fn read_state(body: RequestBody) -> Result<DesiredState> {
 
 fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedFiles> {
     let algorithm = api.options().hashing_algorithm;
-    let unchanged = UnchangedFiles::Examined;
-    PlannedFiles::new(api.broker(), state, owner, algorithm, unchanged).map_err(|error| match error
-    {
-        FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
-        FilesError::Stopping => ApiError::Unavailable(error.to_string()),
-        other => ApiError::bad_request(other.to_string()),
-    })
+    let (unchanged, mut cache) = (UnchangedFiles::Examined, PlanningCache::default());
+    PlannedFiles::new(api.broker(), state, owner, algorithm, unchanged, &mut cache).map_err(
+        |error| match error {
+            FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
+            FilesError::Stopping => ApiError::Unavailable(error.to_string()),
+            other => ApiError::bad_request(other.to_string()),
+        },
+    )
 }
 
 /// Plans on behalf of the caller, who must be allowed to make every change.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use broker::Broker;
 use broker::admin::{AnnouncedMemory, AuditScope, ReloadEvent};
 use broker_core::audit::{Actor, Interface};
-use broker_core::desired_state::DesiredState;
+use broker_core::desired_state::{DesiredState, PlanningCache};
 use broker_core::metadata::{FileOwner, SetName};
 use management::{FileDifferences, PlannedFiles, UnchangedFiles};
 use settings::{BlankFile, PolicyFiles};
@@ -32,6 +32,14 @@ const PAUSE_FACTOR: u32 = 50;
 const ATTEMPTS_MAX: usize = 5;
 /// The number of consequences that are logged for one change. The losses come first.
 const CONSEQUENCES_LOGGED_MAX: usize = 100;
+
+/// What the sets share during one pass over them.
+#[derive(Default)]
+pub(super) struct SetPass {
+    cache: PlanningCache,
+    /// The version of the metadata whose policies have had their warnings logged.
+    warned_version: Option<u64>,
+}
 
 /// What this node knows about a set of policy files.
 pub(super) struct SetState {
@@ -152,8 +160,12 @@ impl Reloader<'_> {
         };
         let (broker, began) = (self.components.broker.clone(), Instant::now());
         let has_path = self.settings.policies.path.is_some();
-        let fingerprint = (has_path && self.needs_plan(&files))
-            .then(|| files.state.fingerprint(&broker.metadata()));
+        self.set_pass.cache.forget_outdated(broker.metadata());
+        let fingerprint = (has_path && self.needs_plan(&files)).then(|| {
+            files
+                .state
+                .fingerprint(&broker.metadata(), &mut self.set_pass.cache)
+        });
         if fingerprint != before {
             let planned = self.plan(&files.state).await;
             if !self.sets[at].is_superseded() {
@@ -320,17 +332,27 @@ impl Reloader<'_> {
         Ok((!is_accepted).then(|| Outcome::AwaitsConsent(request, planned.unaccepted_texts())))
     }
 
-    async fn plan(&self, state: &DesiredState) -> Result<(PlannedFiles, AnnouncedMemory), String> {
+    async fn plan(
+        &mut self,
+        state: &DesiredState,
+    ) -> Result<(PlannedFiles, AnnouncedMemory), String> {
         let (broker, state) = (self.components.broker.clone(), state.clone());
         let algorithm = self.settings.auth.hashing_algorithm.into();
+        let mut cache = std::mem::take(&mut self.set_pass.cache);
         let planning = tokio::task::spawn_blocking(move || {
             let bytes = policy_memory::plan_bytes(&state, &broker.metadata());
-            let memory = policy_memory::reserve(&broker, "applying the policy files", bytes)?;
+            let memory = policy_memory::reserve(&broker, "applying the policy files", bytes);
             let (owner, unchanged) = (FileOwner::Broker, UnchangedFiles::Skipped);
-            let planned = PlannedFiles::new(&broker, &state, owner, algorithm, unchanged);
-            Ok((planned.map_err(|error| error.to_string())?, memory))
+            let planned = memory.and_then(|memory| {
+                let planned =
+                    PlannedFiles::new(&broker, &state, owner, algorithm, unchanged, &mut cache);
+                Ok((planned.map_err(|error| error.to_string())?, memory))
+            });
+            (planned, cache)
         });
-        planning.await.map_err(|error| error.to_string())?
+        let (planned, cache) = planning.await.map_err(|error| error.to_string())?;
+        self.set_pass.cache = cache;
+        planned
     }
 
     /// Changes the phase, and withdraws a request for consent that no longer applies.
@@ -409,7 +431,10 @@ impl Reloader<'_> {
             status.policies.files = all;
             status.policies.loads += 1;
         });
-        config_warnings::log_policies(&self.components.broker.metadata());
+        let version = self.components.broker.metadata().version();
+        if self.set_pass.warned_version.replace(version) != Some(version) {
+            config_warnings::log_policies(&self.components.broker.metadata());
+        }
         let files_shown = display_paths(&files.files).join(", ");
         self.components
             .broker

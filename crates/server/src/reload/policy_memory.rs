@@ -33,9 +33,9 @@ pub(super) fn reserve_reading(broker: &Broker, path: &Path) -> Result<AnnouncedM
 
 /// Returns the memory that planning and applying these files takes.
 pub(super) fn plan_bytes(state: &DesiredState, metadata: &Metadata) -> u64 {
-    let named = state.named_objects().len() as u64;
-    let stored = named.min(metadata.file_objects(FileOwner::Broker).count() as u64);
-    named * PLANNED_OBJECT_BYTES - stored * STORED_OBJECT_BYTES
+    let named = state.named_objects().len();
+    let stored = metadata.file_objects(FileOwner::Broker).take(named).count();
+    named as u64 * PLANNED_OBJECT_BYTES - stored as u64 * STORED_OBJECT_BYTES
 }
 
 /// Announces so many more bytes to the broker, if the control group has room for them. It blocks.

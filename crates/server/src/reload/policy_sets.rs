@@ -8,7 +8,7 @@ use management::FileDifferences;
 use settings::{Fingerprint, PolicyFiles, PolicySet, SettingsError};
 
 use super::fingerprints::policies_fingerprint;
-use super::policies::{PolicyPhase, REFUSED, SetState};
+use super::policies::{PolicyPhase, REFUSED, SetPass, SetState};
 use super::policy_revision::contents_of;
 use super::{Reloader, policy_memory};
 use crate::revisions::FileSet;
@@ -51,6 +51,7 @@ impl Reloader<'_> {
                 self.poll_set(at).await;
             }
         }
+        self.set_pass = SetPass::default();
     }
 
     /// Returns the position of a set in `sets`, where it is added if necessary.
@@ -201,6 +202,7 @@ impl Reloader<'_> {
             surroundings.yielding.retain(|name| admitted.contains(name));
             self.try_policies(at, files, false).await;
         }
+        self.set_pass = SetPass::default();
     }
 
     /// Returns whether applying these files again could only undo drift.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::consequences::new_warnings;
+use crate::desired_state::planning_cache::WHOLE_PASSES;
 use crate::pattern::{MATCHES_TRIED, PATTERNS_COMPILED};
 
 const POLICIES_PER_SET: usize = 5;
@@ -70,4 +71,56 @@ fn warnings_compare_a_queue_only_with_the_policies_that_may_match_it() {
     let texts = Vec::from_iter(found.iter().map(|warning| warning.sentence()));
     let is_tie = |text: &String| text.contains("has the same priority as 't0-0'");
     assert!(texts.iter().any(is_tie), "{texts:?}");
+}
+
+/// Plans a set as a reload does.
+fn plan_with(metadata: &Metadata, state: &DesiredState, cache: &mut PlanningCache) -> FilePlan {
+    let before = cache.copy_of(metadata);
+    state
+        .plan_among_sets(&before, FileOwner::Broker, hash, cache)
+        .unwrap()
+}
+
+#[test]
+fn unchanged_sets_share_the_work_on_the_whole_metadata() {
+    for count in [3, 30] {
+        let (metadata, mut cache) = (with_teams(count), PlanningCache::default());
+        WHOLE_PASSES.set(0);
+        MATCHES_TRIED.set(0);
+        for number in 0..count {
+            let state = team(number, 1);
+            assert_eq!(plan_with(&metadata, &state, &mut cache).change, None);
+            state.fingerprint(&metadata, &mut cache);
+        }
+        // These are two copies, and one pass over the queues.
+        assert_eq!(WHOLE_PASSES.get(), 3);
+        assert_eq!(MATCHES_TRIED.get(), 0);
+    }
+}
+
+#[test]
+fn shared_work_hides_no_change_and_no_displaced_policy() {
+    let (mut metadata, mut cache) = (with_teams(3), PlanningCache::default());
+    let (first, second, edited) = (team(0, 1), team(1, 1), team(1, 2));
+    assert!(plan_with(&metadata, &first, &mut cache).kept.is_empty());
+    let change = plan_with(&metadata, &edited, &mut cache).change;
+    assert!(change.is_some());
+    assert_eq!(change, plan(&metadata, &edited).change);
+    assert_eq!(plan_with(&metadata, &second, &mut cache).change, None);
+    let before = [&first, &second].map(|state| state.fingerprint(&metadata, &mut cache));
+
+    let form = json!({"name": "rival", "pattern": "^t0-1", "priority": 9, "definition": {"max-length": 7}});
+    let rival = MetadataChange::SetPolicy {
+        vhost: "v".into(),
+        scope: crate::policy::PolicyScope::User,
+        policy: serde_json::from_value(form).unwrap(),
+    };
+    metadata.apply(&rival).unwrap();
+    assert_ne!(first.fingerprint(&metadata, &mut cache), before[0]);
+    assert_eq!(second.fingerprint(&metadata, &mut cache), before[1]);
+    assert!(plan_with(&metadata, &second, &mut cache).kept.is_empty());
+    let kept = plan_with(&metadata, &first, &mut cache).kept;
+    assert_eq!(kept.len(), 1);
+    let expected = "queue 't0-1.q' instead of the files' policy 't0-1'";
+    assert!(kept[0].reason.contains(expected), "{}", kept[0]);
 }

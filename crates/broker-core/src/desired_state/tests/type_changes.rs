@@ -41,12 +41,18 @@ fn a_conversion_is_requested_once_and_is_a_difference_while_it_lasts() {
     let mut metadata = existing("classic");
     let mut state = with_queue(json!({"x-queue-type": "quorum"}));
     state.objects.convertible_queues = the_queue();
-    let (found, fingerprint) = (plan(&metadata, &state), state.fingerprint(&metadata));
+    let (found, fingerprint) = (
+        plan(&metadata, &state),
+        state.fingerprint(&metadata, &mut PlanningCache::default()),
+    );
     assert_eq!((found.objects.len(), found.kept.len()), (1, 0));
     assert_eq!(&*found.objects[0].fields[0].0, "x-queue-type");
     apply(&mut metadata, &state);
     assert_eq!(metadata.conversions().count(), 1);
-    assert_ne!(state.fingerprint(&metadata), fingerprint);
+    assert_ne!(
+        state.fingerprint(&metadata, &mut PlanningCache::default()),
+        fingerprint
+    );
     let kept = plan(&metadata, &state).kept;
     assert!(kept[0].reason.contains("being converted"));
 }
