@@ -34,6 +34,7 @@ mod file_sets;
 mod group_demand;
 mod group_recovery;
 mod groups;
+mod incoming_bindings;
 mod initial;
 mod limits;
 mod migrate;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use amqp::Table;
 use rustc_hash::FxHashMap;
 
+use super::incoming_bindings::IncomingBindings;
 use super::record::{Binding, ExchangeRecord};
 use crate::exchange::ExchangeKind;
 use crate::exchange::table::{BindingTarget, ExchangeSlot, RoutingTable, TableBinding};
@@ -21,7 +22,7 @@ pub struct Exchange {
     table: RoutingTable,
     routing_kind: ExchangeKind,
     outgoing: FxHashMap<BindingIdentity, OutgoingBinding>,
-    pub(super) incoming: Vec<IncomingBinding>,
+    pub(super) incoming: IncomingBindings,
     /// Whether it has had a binding to a permanent queue or an exchange. This is not stored.
     pub(super) had_permanent_binding: bool,
 }
@@ -41,13 +42,6 @@ struct OutgoingBinding {
     sequence: u64,
 }
 
-/// A binding as it is stored at its destination.
-#[derive(Clone, Debug)]
-pub(super) struct IncomingBinding {
-    pub(super) source: ExchangeSlot,
-    pub(super) binding: Arc<Binding>,
-}
-
 impl Exchange {
     /// Creates an exchange without bindings.
     pub(super) fn new(record: Arc<ExchangeRecord>) -> Self {
@@ -57,7 +51,7 @@ impl Exchange {
             record,
             routing_kind,
             outgoing: FxHashMap::default(),
-            incoming: Vec::new(),
+            incoming: IncomingBindings::new(),
             had_permanent_binding: false,
         }
     }
@@ -184,12 +178,16 @@ impl Exchange {
         }
     }
 
-    pub(super) fn remove_binding(&mut self, target: BindingTarget, binding: &Binding) {
+    /// Returns the sequence number that the binding had.
+    pub(super) fn remove_binding(
+        &mut self,
+        target: BindingTarget,
+        binding: &Binding,
+    ) -> Option<u64> {
         let identity = identity(target, binding.key.clone(), &binding.arguments);
-        if let Some(outgoing) = self.outgoing.remove(&identity) {
-            self.table
-                .unbind(table_binding(binding, target, outgoing.sequence));
-        }
+        let sequence = self.outgoing.remove(&identity)?.sequence;
+        self.table.unbind(table_binding(binding, target, sequence));
+        Some(sequence)
     }
 }
 

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use amqp::Table;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::exchange_bindings::{Exchange, IncomingBinding};
+use super::exchange_bindings::Exchange;
+use super::incoming_bindings::{IncomingBinding, IncomingBindings};
 use super::queues_by_name::QueuesByName;
 use super::record::{
     Binding, Destination, ExchangeRecord, Limits, Parameter, QueueRecord, VhostRecord,
@@ -40,7 +41,7 @@ pub struct Vhost {
     slots: FxHashMap<ExchangeName, ExchangeSlot>,
     queues: QueuesByName,
     /// The incoming bindings of each queue.
-    queue_bindings: FxHashMap<QueueId, Vec<IncomingBinding>>,
+    queue_bindings: FxHashMap<QueueId, IncomingBindings>,
     routing_version: u64,
     /// The estimated memory of its queues, exchanges and bindings.
     pub(super) objects: ObjectUsage,
@@ -252,11 +253,11 @@ impl Vhost {
             self.objects.remove(ObjectKind::Binding, bytes);
             // A binding of the exchange to itself is also in `incoming`, which was taken above.
             if target != BindingTarget::Exchange(slot) && targets.insert(target) {
-                self.retain_incoming(target, |other| other.source != slot);
+                self.shrink_incoming(target, |all| all.retain(|other| other.source != slot));
             }
             gone.push(binding);
         }
-        for IncomingBinding { source, binding } in incoming {
+        for IncomingBinding { source, binding } in incoming.into_bindings() {
             if source != slot {
                 self.remove_outgoing(source, BindingTarget::Exchange(slot), &binding);
                 gone.push(binding);
@@ -308,7 +309,7 @@ impl Vhost {
             return;
         };
         let targets = (BindingTarget::Queue(source.id), BindingTarget::Queue(to));
-        for bound in &incoming {
+        for bound in incoming.iter() {
             self.exchange_at_mut(bound.source)
                 .retarget(&bound.binding, targets);
         }
@@ -325,7 +326,7 @@ impl Vhost {
         self.objects.remove(ObjectKind::Queue, bytes);
         let incoming = self.queue_bindings.remove(&record.id).unwrap_or_default();
         let mut gone = Vec::with_capacity(incoming.len());
-        for IncomingBinding { source, binding } in incoming {
+        for IncomingBinding { source, binding } in incoming.into_bindings() {
             self.remove_outgoing(source, BindingTarget::Queue(record.id), &binding);
             gone.push(binding);
         }
@@ -368,10 +369,15 @@ impl Vhost {
         self.objects.add(ObjectKind::Binding, bytes);
         let incoming = IncomingBinding { source, binding };
         match target {
-            BindingTarget::Queue(queue) => {
-                self.queue_bindings.entry(queue).or_default().push(incoming)
-            }
-            BindingTarget::Exchange(slot) => self.exchange_at_mut(slot).incoming.push(incoming),
+            BindingTarget::Queue(queue) => self
+                .queue_bindings
+                .entry(queue)
+                .or_default()
+                .insert(sequence, incoming),
+            BindingTarget::Exchange(slot) => self
+                .exchange_at_mut(slot)
+                .incoming
+                .insert(sequence, incoming),
         }
     }
 
@@ -383,38 +389,47 @@ impl Vhost {
         binding: &Arc<Binding>,
     ) {
         self.routing_version += 1;
-        self.remove_outgoing(source, target, binding);
-        self.retain_incoming(target, |other| !Arc::ptr_eq(&other.binding, binding));
+        if let Some(sequence) = self.remove_outgoing(source, target, binding) {
+            self.shrink_incoming(target, |all| all.remove(sequence));
+        }
     }
 
-    fn remove_outgoing(&mut self, source: ExchangeSlot, target: BindingTarget, binding: &Binding) {
+    /// Returns the sequence number that the binding had.
+    fn remove_outgoing(
+        &mut self,
+        source: ExchangeSlot,
+        target: BindingTarget,
+        binding: &Binding,
+    ) -> Option<u64> {
         let exchange = self.exchange_at_mut(source);
         let shared_before = exchange.shared_binding_bytes();
-        exchange.remove_binding(target, binding);
+        let sequence = exchange.remove_binding(target, binding);
         let bytes = binding.estimated_bytes() + shared_before - exchange.shared_binding_bytes();
         self.objects.remove(ObjectKind::Binding, bytes);
+        sequence
     }
 
-    /// Passes over all bindings to `target`, so call it once for all that are to go.
-    fn retain_incoming(&mut self, target: BindingTarget, keep: impl Fn(&IncomingBinding) -> bool) {
+    /// Lets `remove` take bindings from those to `target`. A queue that has none left loses its list.
+    fn shrink_incoming(
+        &mut self,
+        target: BindingTarget,
+        remove: impl FnOnce(&mut IncomingBindings),
+    ) {
         let incoming = match target {
             BindingTarget::Queue(queue) => self.queue_bindings.get_mut(&queue),
             BindingTarget::Exchange(slot) => Some(&mut self.exchange_at_mut(slot).incoming),
         };
         let Some(incoming) = incoming else { return };
-        #[cfg(test)]
-        super::tests::BINDINGS_VISITED.with(|count| count.set(count.get() + incoming.len()));
-        incoming.retain(keep);
+        remove(incoming);
         if let (true, BindingTarget::Queue(queue)) = (incoming.is_empty(), target) {
             self.queue_bindings.remove(&queue);
         }
     }
 
-    pub(super) fn incoming(&self, target: BindingTarget) -> &[IncomingBinding] {
+    pub(super) fn incoming(&self, target: BindingTarget) -> &IncomingBindings {
+        static NONE: IncomingBindings = IncomingBindings::new();
         match target {
-            BindingTarget::Queue(queue) => {
-                self.queue_bindings.get(&queue).map_or(&[], Vec::as_slice)
-            }
+            BindingTarget::Queue(queue) => self.queue_bindings.get(&queue).unwrap_or(&NONE),
             BindingTarget::Exchange(slot) => &self.exchange_at(slot).incoming,
         }
     }

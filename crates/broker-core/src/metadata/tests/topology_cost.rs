@@ -112,6 +112,56 @@ fn deleting_an_exchange_visits_each_binding_once() {
     assert_eq!(vhost.bindings_to(&Destination::Queue("q".into())).len(), 1);
 }
 
+fn unbind(key: usize) -> MetadataChange {
+    MetadataChange::Unbind {
+        vhost: "/".into(),
+        source: "x".into(),
+        destination: Destination::Queue("q".into()),
+        key: key.to_string().as_str().into(),
+        arguments: Table::new(),
+        connection: None,
+    }
+}
+
+fn bound_keys(metadata: &Metadata) -> Vec<usize> {
+    let vhost = metadata.vhost(&"/".into()).unwrap();
+    let bindings = vhost.bindings_to(&Destination::Queue("q".into()));
+    Vec::from_iter(
+        bindings
+            .iter()
+            .map(|binding| binding.key.parse::<usize>().unwrap()),
+    )
+}
+
+#[test]
+fn unbinding_one_by_one_takes_linear_work_and_keeps_the_order() {
+    const COUNT: usize = 1_000;
+    let bindings = (0..COUNT).map(|key| bind("x", &key.to_string(), 1));
+    let mut metadata = metadata_with(
+        [queue("q", None), exchange(false)]
+            .into_iter()
+            .chain(bindings),
+    );
+    let mut expected = Vec::from_iter(0..COUNT);
+    let before = BINDINGS_VISITED.get();
+    // The stride has no factor in common with the count, so every key has its turn.
+    for key in (0..COUNT).map(|nth| nth * 37 % COUNT) {
+        metadata.apply(&unbind(key)).unwrap();
+        expected.retain(|other| *other != key);
+        assert_eq!(bound_keys(&metadata), expected);
+        if expected.len() == COUNT / 3 {
+            metadata = Metadata::restore(metadata.snapshot()).unwrap();
+            metadata.apply(&bind("x", "0", 1)).unwrap();
+            expected.push(0);
+            assert_eq!(bound_keys(&metadata), expected);
+            metadata.apply(&unbind(0)).unwrap();
+            expected.pop();
+        }
+    }
+    let visited = BINDINGS_VISITED.get() - before;
+    assert!((COUNT..=2 * (COUNT + 1)).contains(&visited), "{visited}");
+}
+
 #[test]
 fn an_import_with_a_refused_part_changes_nothing() {
     let mut metadata = metadata_with([]);
