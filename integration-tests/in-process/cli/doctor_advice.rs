@@ -68,7 +68,7 @@ const SOURCES: [&str; 5] = [
 ];
 
 /// The commands of the findings that [`SETUP`] does not cause, with arguments and the exit code.
-const OTHERS: [(&str, &str, i32); 27] = [
+const OTHERS: [(&str, &str, i32); 28] = [
     ("sluicectl cluster nodes", "", 0),
     ("sluicectl federation status", "--vhost /", 0),
     ("sluicectl list queues", "", 0),
@@ -91,6 +91,7 @@ const OTHERS: [(&str, &str, i32); 27] = [
     // The advice only names these. Without an argument they do nothing.
     ("sluicectl add_member", "", 64),
     ("sluicectl auth test", "", 64),
+    ("sluicectl change_password", "", 64),
     ("sluicectl federation restart", "", 64),
     ("sluicectl move", "", 64),
     ("sluicectl policy accept", "", 64),
