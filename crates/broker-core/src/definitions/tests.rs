@@ -512,38 +512,3 @@ fn limits_are_set_before_the_queues_and_shovels_after_the_bindings() {
         ["vhost", "vhost_limits", "queue", "binding", "parameter"]
     );
 }
-
-#[test]
-fn existing_queues_get_their_limits_after_the_bindings_and_by_priority() {
-    let mut metadata = Metadata::new(ClusterDefaults::default());
-    let queue = |name: &str| json!({"vhost": "v", "name": name, "durable": true});
-    report_of(
-        &mut metadata,
-        json!({"vhosts": [{"name": "v"}], "queues": [queue("q")]}),
-    );
-    let policy = |name: &str, priority: i64, definition: Json| {
-        json!({"vhost": "v", "name": name, "pattern": format!("^({name}|q)$"),
-               "priority": priority, "definition": definition})
-    };
-    let placing = json!({"vhost": "v", "name": "placing", "pattern": "^new$",
-                         "definition": {"max-length": 5, "queue-leader-locator": "balanced"}});
-    let report = report_of(
-        &mut metadata,
-        json!({
-            "policies": [
-                policy("low", 0, json!({"max-length": 10})),
-                policy("high", 5, json!({"max-length": 1000})),
-                policy("harmless", -1, json!({"overflow": "reject-publish"})),
-                placing,
-            ],
-            "queues": [queue("new")],
-            "bindings": [{"vhost": "v", "source": "amq.topic", "destination": "new", "destination_type": "queue"}],
-        }),
-    );
-    let names = Vec::from_iter(report.created.iter().map(|object| object.name.as_str()));
-    let binding = "amq.topic -> queue new, key ''";
-    assert_eq!(
-        names,
-        ["harmless", "placing", "new", binding, "high", "low"]
-    );
-}

@@ -20,18 +20,9 @@ const BULK_BYTES_PER_PERIOD: u64 = 400 << 10;
 /// A quiet publisher counts for this many periods.
 const QUIET_PERIODS: u64 = 10;
 
-/// A backlog that is being timed, between two positions.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Sample {
-    pub(super) from: u64,
-    pub(super) to: u64,
-    pub(super) began: Duration,
-}
-
 #[derive(Debug)]
 pub(super) struct ShortWindow {
     pub(super) bytes: u64,
-    sample: Option<Sample>,
     /// The shortest drain time, and when its measurement began.
     base_time: Option<(Duration, Duration)>,
     /// Whether the window applied at the last tick.
@@ -42,7 +33,6 @@ impl Default for ShortWindow {
     fn default() -> Self {
         Self {
             bytes: BYTES_MIN,
-            sample: None,
             base_time: None,
             has_applied: false,
         }
@@ -50,34 +40,8 @@ impl Default for ShortWindow {
 }
 
 impl ShortWindow {
-    /// Times the backlog between two positions, unless one is being timed that has begun to drain.
-    ///
-    /// Outcomes often arrive together, and the publishers then refill the whole window at once. The first
-    /// of those bytes drain as fast as all of them, so timing only those would shrink the window to their size.
-    #[inline]
-    pub(super) fn on_staged(&mut self, from: u64, to: u64, now: impl FnOnce() -> Duration) {
-        let timed_to = match self.sample {
-            Some(sample) if sample.from < from => return,
-            Some(sample) => sample.to,
-            None => from,
-        };
-        if to >= timed_to + BYTES_MIN {
-            let began = now();
-            self.sample = Some(Sample { from, to, began });
-        }
-    }
-
-    /// Notes that the bytes up to this position have an outcome.
-    #[inline]
-    pub(super) fn on_drained(&mut self, drained: u64, now: impl FnOnce() -> Duration) {
-        if let Some(sample) = self.sample.take_if(|sample| sample.to <= drained) {
-            let now = now();
-            self.on_sample(drained - sample.from, now - sample.began, now);
-        }
-    }
-
     /// Adapts the window to a backlog of `bytes` that has drained in `time`.
-    fn on_sample(&mut self, bytes: u64, time: Duration, now: Duration) {
+    pub(super) fn on_sample(&mut self, bytes: u64, time: Duration, now: Duration) {
         let Some((base, _)) = &mut self.base_time else {
             // This backlog may be from before the window, so the next one is timed at the smallest size.
             self.base_time = Some((time, now));

@@ -6,10 +6,9 @@
 //! Bytes have *positions*, in the order of staging. A publisher may continue once its last byte is
 //! within the window, so waiting publishers continue in the order in which they were stopped.
 
-use std::cell::LazyCell;
 use std::time::Duration;
 
-use super::short_window::{Sample, ShortWindow};
+use super::short_window::ShortWindow;
 
 /// The window holds what is stored in this time.
 const DRAIN_TIME_TARGET: Duration = Duration::from_millis(500);
@@ -47,6 +46,13 @@ pub struct WriteWindow {
     is_suspended: bool,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    from: u64,
+    to: u64,
+    began: Duration,
+}
+
 impl Default for WriteWindow {
     fn default() -> Self {
         Self {
@@ -67,12 +73,17 @@ impl WriteWindow {
     /// Adds staged bytes, and returns the position of their end.
     #[inline]
     pub fn stage(&mut self, bytes: u64, now: impl FnOnce() -> Duration) -> u64 {
-        let now = LazyCell::new(now);
         self.staged += bytes;
-        self.short.on_staged(self.drained, self.staged, || *now);
+        // A sample grows until it begins to drain. Outcomes often arrive together, and the publishers then
+        // refill the whole window at once. Timing only the first of those bytes would shrink it to their size.
+        let timed_to = match self.sample {
+            Some(sample) if sample.from < self.drained => return self.staged,
+            Some(sample) => sample.to,
+            None => self.drained,
+        };
         // A sample ends with bytes that are staged now, or it would miss a part of their wait.
-        if self.sample.is_none() && self.bytes_before(self.staged) >= SHARE_BYTES {
-            let (from, to, began) = (self.drained, self.staged, *now);
+        if self.staged >= timed_to + SHARE_BYTES {
+            let (from, to, began) = (self.drained, self.staged, now());
             self.sample = Some(Sample { from, to, began });
         }
         self.staged
@@ -84,12 +95,10 @@ impl WriteWindow {
         self.drained += bytes;
         self.is_suspended = false;
         debug_assert!(self.drained <= self.staged, "more drained than staged");
-        let now = LazyCell::new(now);
-        self.short.on_drained(self.drained, || *now);
         let Some(sample) = self.sample.take_if(|sample| sample.to <= self.drained) else {
             return;
         };
-        let now = *now;
+        let now = now();
         let (bytes, time) = (self.drained - sample.from, now - sample.began);
         let fitting = (bytes as f64 * DRAIN_TIME_TARGET.div_duration_f64(time)) as u64;
         let measured = SHARE_BYTES + fitting.min(GROWTH_FACTOR * bytes);
@@ -98,6 +107,7 @@ impl WriteWindow {
             self.window_bytes = measured;
         }
         (self.measured_at, self.last_drain_time) = (now, time);
+        self.short.on_sample(bytes, time, now);
     }
 
     /// Returns the bytes up to this position that have no outcome yet.

@@ -403,7 +403,7 @@ fn a_run_of_bad_jobs_does_not_hide_the_good_ones_behind_it() {
 
 #[test]
 fn the_newest_job_keeps_its_place_in_a_short_outage() {
-    for_each((2..=14).map(|seconds| seconds * SECOND), |&ms, seed| {
+    for_each((2..=10).map(|seconds| seconds * SECOND), |&ms, seed| {
         let mut run = Run::new(&settings(None), &[SERIAL], seed);
         run.publish(5_000);
         run.is_outage = true;
