@@ -8,7 +8,7 @@ use crate::base::{clock, offload};
 use crate::broker::Broker;
 use crate::metadata::PROBE;
 
-/// The most attempts of an import that other changes keep overtaking.
+/// The most attempts of an import that policy files or other imports keep overtaking.
 const ATTEMPTS_MAX: usize = 100;
 /// The most bytes that placement adds to a change, and its separator.
 const PLACEMENT_BYTES_MAX: u64 = 64;
@@ -21,7 +21,7 @@ impl Broker {
     /// New exchanges and queues record `author`, the user who requested the import.
     ///
     /// # Errors
-    /// A refusal that no concurrent change explains. An import that fits in one entry has then changed nothing.
+    /// The first refusal. An import that fits in one entry has then changed nothing.
     // rabbitmq: definitions import
     pub async fn import_plan(
         &self,
@@ -34,23 +34,11 @@ impl Broker {
             // What looks unchanged here may have been changed. This node is current once it has applied this.
             node.apply(&PROBE).await.map_err(import_error)?;
         }
-        for attempt in 1..=ATTEMPTS_MAX {
-            let version = self.metadata().version();
+        for _ in 0..ATTEMPTS_MAX {
             let (changes, report) = offload::blocking(|| self.rehearse(&plan, author))?;
-            match self.commit_import(changes).await {
-                Ok(true) => {
-                    log(&report);
-                    return Ok(report);
-                }
-                Ok(false) => {}
-                Err(refusal) => {
-                    // A client may have deleted an object that was left out as unchanged.
-                    let is_outdated = self.metadata().version() != version
-                        && !matches!(refusal, Refusal::NoMajority { .. });
-                    if !is_outdated || attempt == ATTEMPTS_MAX {
-                        return Err(import_error(refusal));
-                    }
-                }
+            if self.commit_import(changes).await.map_err(import_error)? {
+                log(&report);
+                return Ok(report);
             }
         }
         let what = "the import was not applied, because policy files or other imports kept being \

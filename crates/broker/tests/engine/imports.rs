@@ -2,7 +2,6 @@
 
 use broker::Broker;
 use broker_core::definitions::Definitions;
-use broker_core::metadata::MetadataChange;
 use serde_json::{Value, json};
 
 use crate::client::{Client, logged_changes, start_with_client, stop};
@@ -82,30 +81,5 @@ async fn a_queue_that_loses_its_exception_gets_the_raised_limit() {
     fill(&mut client).await;
     import(&broker, policies("^q-vip$", 50)).await;
     assert_eq!(client.drain("q").await.len(), 10);
-    stop(broker, client).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_queue_that_is_deleted_during_an_import_does_not_fail_its_new_binding() {
-    let (_dir, broker, client) = start_with_client().await;
-    let queue = |number: usize| json!({"name": format!("q{number}"), "durable": true});
-    let queues = Vec::from_iter((0..200).map(queue));
-    import(&broker, json!({"queues": queues})).await;
-    for number in 0..20 {
-        let name = format!("q{number}");
-        let binding = json!({"source": "amq.direct", "destination": name, "destination_type": "queue", "routing_key": name});
-        let definitions: Definitions =
-            serde_json::from_value(json!({"queues": queues, "bindings": [binding]})).unwrap();
-        let plan = definitions
-            .plan_in(&broker.metadata(), &"/".into())
-            .unwrap();
-        let delete = json!({"change": "delete_queue", "vhost": "/", "queue": name});
-        let delete: MetadataChange = serde_json::from_value(delete).unwrap();
-        let deleter = broker.clone();
-        // It runs while the import is rehearsed.
-        let deletion = tokio::spawn(async move { deleter.apply(&delete).await.unwrap() });
-        broker.import_plan(plan, None).await.unwrap();
-        assert!(!deletion.await.unwrap().is_empty());
-    }
     stop(broker, client).await;
 }
