@@ -1,6 +1,7 @@
 //! What every node does when a conversion takes a step: it creates and drops the copy, holds publishes, and
 //! passes the source's clients on at the switch. `crates/broker/conversion.md` describes the whole.
 
+mod moved;
 pub(crate) mod redirects;
 mod stage;
 
@@ -142,7 +143,7 @@ impl Engine {
         self.activate_queue(&converted);
         match (source.driver, &context.runtime) {
             (QueueDriver::Remote(group), Some(runtime)) if !context.is_starting() => {
-                // The home stages what this node has sent it, and answers when that is stored.
+                // The home answers what this node has sent it, and hands back what it has not stored.
                 let (barrier, answered) = Completion::waiter();
                 context
                     .groups
@@ -165,12 +166,17 @@ impl Engine {
 
     /// Releases the held publishes, unless the home has yet to answer earlier ones. Returns whether it has.
     fn try_release(&self, source: QueueId) -> bool {
-        let cluster = self.cluster();
-        let must_wait = cluster.is_some_and(|cluster| cluster.awaits_answer_for(source));
+        let must_wait = self.awaits_home(source);
         if !must_wait {
             self.release_held(source);
         }
         !must_wait
+    }
+
+    /// Returns whether the home has yet to answer a publish for this source.
+    fn awaits_home(&self, source: QueueId) -> bool {
+        let cluster = self.cluster();
+        cluster.is_some_and(|cluster| cluster.awaits_answer_for(source))
     }
 
     /// Returns the quorum queue that has replaced this one. A request for a consumer goes to both, and to this

@@ -54,6 +54,12 @@ pub(crate) trait PeerReceipt: Send + Sync {
 
     /// Notes that the rejection which follows for this message is not by a rule of its queue.
     fn record_loss(&self, _position: u32) {}
+
+    /// Notes that a conversion has replaced `source`, if another node has sent the message for it. Returns
+    /// whether that node will now stage the message itself.
+    fn record_move(&self, _position: u32, _source: QueueId) -> bool {
+        false
+    }
 }
 
 /// Tells a task the outcome of its batch.

@@ -47,6 +47,14 @@ pub(super) struct HeldPublish {
     pub(super) plain_publisher: Option<Arc<ChannelState>>,
 }
 
+/// The messages for one source that its home has handed back.
+#[derive(Default)]
+pub(super) struct MovedPublishes {
+    pub(super) window: SharedWindow,
+    /// The key is the number of the batch and the position in it, because answers come in any order.
+    pub(super) held: BTreeMap<(u64, u32), HeldPublish>,
+}
+
 pub(super) struct Redirect {
     pub(super) stage: Stage,
     pub(super) is_home: bool,
@@ -86,6 +94,8 @@ impl Redirect {
 pub(super) struct RedirectTable {
     by_source: BTreeMap<QueueId, Redirect>,
     source_by_copy: BTreeMap<QueueId, QueueId>,
+    /// A node that lags may have no redirect for their source yet.
+    pub(super) moved: BTreeMap<QueueId, MovedPublishes>,
 }
 
 impl RedirectTable {
@@ -171,18 +181,26 @@ impl Redirects {
     pub(crate) fn awaits_switch(&self) -> bool {
         let table = self.table.read();
         let mut all = table.by_source.values();
-        all.any(|redirect| matches!(redirect.stage, Stage::Sealed | Stage::Switching))
+        !table.moved.is_empty()
+            || all.any(|redirect| matches!(redirect.stage, Stage::Sealed | Stage::Switching))
     }
 
     /// Takes all held messages, with the ids of their source and its copy, and with their window.
     pub(super) fn take_all_held(&self) -> Vec<([QueueId; 2], SharedWindow, Vec<HeldPublish>)> {
         let mut table = self.table.write();
-        Vec::from_iter(table.by_source.values_mut().map(|redirect| {
+        let mut all = Vec::new();
+        for (source, moved) in std::mem::take(&mut table.moved) {
+            let copy = table.by_source.get(&source).map_or(source, |it| it.to.1);
+            let held = Vec::from_iter(moved.held.into_values());
+            all.push(([source, copy], moved.window, held));
+        }
+        all.extend(table.by_source.values_mut().map(|redirect| {
             let mut held = redirect.take_held();
             held.extend(redirect.take_held());
             let ids = [redirect.from.1, redirect.to.1];
             (ids, redirect.window.clone(), held)
-        }))
+        }));
+        all
     }
 
     /// Drops the redirects that no route can need any more, so that publishes stop paying for them.
@@ -205,7 +223,7 @@ impl Redirects {
 }
 
 /// Returns the group that a queue's publishes are staged with, also if that forwards them.
-fn group_of(queue: &Queue) -> Option<GroupId> {
+pub(super) fn group_of(queue: &Queue) -> Option<GroupId> {
     match queue.driver {
         QueueDriver::Remote(group) => Some(group),
         driver => driver.group(),

@@ -9,6 +9,7 @@ use broker_core::channel::PublishOutcome;
 use broker_core::dead_letter::GiveUpReason;
 use broker_core::metadata::{GroupId, QueueId};
 
+use super::moved::hand_back;
 use super::redirects::{HeldPublish, Stage, Target};
 use crate::client::channel_state::ChannelState;
 use crate::engine::route::Route;
@@ -18,6 +19,7 @@ use crate::format::batch::{
 };
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::log::{self, EncodedPublishes, PublishCommand};
+use crate::resources::write_backlog::SharedWindow;
 
 /// Makes one outcome of those of a message whose queues no longer share a group.
 struct JoinedOutcome {
@@ -49,10 +51,17 @@ impl PeerReceipt for JoinedOutcome {
             channel.close_for_loss();
         }
     }
+
+    fn record_move(&self, _position: u32, source: QueueId) -> bool {
+        match &self.completion {
+            Completion::Peer(receipt, position) => receipt.record_move(*position, source),
+            _ => false,
+        }
+    }
 }
 
 /// Returns one completion for each message that this one stands for.
-fn singly(completion: Completion) -> Vec<Completion> {
+pub(super) fn singly(completion: Completion) -> Vec<Completion> {
     match completion {
         Completion::Channel {
             channel,
@@ -164,12 +173,8 @@ impl Engine {
                 self.hold_or_stage((group, QueueId(*queue)), publish, completion, publisher)
             }
             _ => {
-                let joined = Arc::new(JoinedOutcome {
-                    engine: self.weak_engine.clone(),
-                    completion,
-                    pending: AtomicUsize::new(diverted.len() + usize::from(!others.is_empty())),
-                    is_rejected: AtomicBool::new(false),
-                });
+                let count = diverted.len() + usize::from(!others.is_empty());
+                let joined = self.join_outcomes(completion, count);
                 let part = || Completion::Peer(joined.clone(), 0);
                 if !others.is_empty() {
                     self.stage_one(group, &others, publish, part());
@@ -183,6 +188,30 @@ impl Engine {
                     );
                 }
             }
+        }
+    }
+
+    /// Returns a receipt that reports to `completion` when it has `count` outcomes.
+    pub(super) fn join_outcomes(
+        &self,
+        completion: Completion,
+        count: usize,
+    ) -> Arc<dyn PeerReceipt> {
+        Arc::new(JoinedOutcome {
+            engine: self.weak_engine.clone(),
+            completion,
+            pending: AtomicUsize::new(count),
+            is_rejected: AtomicBool::new(false),
+        })
+    }
+
+    /// Adds a held message to the write backlog, which holds its publisher if the window is full.
+    pub(super) fn count_held(&self, window: &SharedWindow, bytes: usize, completion: &Completion) {
+        if let Some(position) = self.context.write_backlog.stage(window, bytes)
+            && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
+                completion
+        {
+            channel.connection.write_holds.add(window, position);
         }
     }
 
@@ -201,14 +230,7 @@ impl Engine {
             Some(redirect) => {
                 let mut blob = Vec::with_capacity(message.blob_len());
                 put_blob(&mut blob, message);
-                let backlog = &self.context.write_backlog;
-                if let Some(position) = backlog.stage(&redirect.window, blob.len())
-                    && let Completion::Channel { channel, .. } | Completion::Commit { channel, .. } =
-                        &completion
-                {
-                    let holds = &channel.connection.write_holds;
-                    holds.add(&redirect.window, position);
-                }
+                self.count_held(&redirect.window, blob.len(), &completion);
                 let held = if routed.1 == redirect.from.1 {
                     &mut redirect.held_for_source
                 } else {
@@ -223,7 +245,9 @@ impl Engine {
             }
         };
         drop(table);
-        self.stage_one(group, &[queue.0], (meta, message), completion);
+        if queue == routed.1 || !hand_back(routed.1, &completion) {
+            self.stage_one(group, &[queue.0], (meta, message), completion);
+        }
     }
 
     /// Stages a message whatever the redirects say.
@@ -268,6 +292,9 @@ impl Engine {
     /// Those that arrive meanwhile are still held, and so cannot overtake them. Parked ones follow.
     pub(super) fn release_held(&self, source: QueueId) {
         loop {
+            if let Some((Stage::Switching, _)) = self.redirects.stage_of(source) {
+                self.release_moved(source);
+            }
             let mut table = self.redirects.table.write();
             let Some(redirect) = table.get_mut(source) else {
                 return;
@@ -279,8 +306,7 @@ impl Engine {
                 redirect.from
             };
             self.context.seals.end_cut(source);
-            // The source has admitted these, so the converted queue does not count them yet.
-            let are_uncounted = is_switched && !redirect.held_for_source.is_empty();
+            let replaced = (is_switched && !redirect.held_for_source.is_empty()).then_some(source);
             let (held, window) = (redirect.take_held(), redirect.window.clone());
             if held.is_empty() {
                 if is_switched {
@@ -297,10 +323,25 @@ impl Engine {
                 return;
             }
             drop(table);
-            let target = self.context.queue(queue);
-            let ttl_ms = (target.as_ref()).and_then(|target| target.admission.message_ttl_ms());
-            let uncounted = Route::of(target.filter(|_| are_uncounted).into_iter());
-            for mut publish in held {
+            self.stage_held((group, queue), held, &window, replaced);
+        }
+    }
+
+    /// Stages messages that were held in this window. `replaced` is the queue that they were routed to, if
+    /// that is not their target any more.
+    pub(super) fn stage_held(
+        &self,
+        (group, queue): Target,
+        held: Vec<HeldPublish>,
+        window: &SharedWindow,
+        replaced: Option<QueueId>,
+    ) {
+        let target = self.context.queue(queue);
+        let ttl_ms = (target.as_ref()).and_then(|target| target.admission.message_ttl_ms());
+        // The source has admitted them, so the converted queue does not count them yet.
+        let uncounted = Route::of(target.filter(|_| replaced.is_some()).into_iter());
+        for mut publish in held {
+            if !replaced.is_some_and(|source| hand_back(source, &publish.completion)) {
                 // The group's leader may not have applied the switch yet, and its copy has no TTL.
                 let meta = &mut publish.meta;
                 let by_queue = ttl_ms.map(|ttl_ms| meta.published_at + Millis(ttl_ms));
@@ -314,9 +355,9 @@ impl Engine {
                     (&publish.meta, &message),
                     publish.completion,
                 );
-                let backlog = &self.context.write_backlog;
-                backlog.drain(&window, publish.blob.len());
             }
+            let backlog = &self.context.write_backlog;
+            backlog.drain(window, publish.blob.len());
         }
     }
 }

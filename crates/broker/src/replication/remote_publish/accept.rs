@@ -17,7 +17,7 @@ use crate::engine::transient::TransientBatch;
 use crate::format::batch::{
     BatchCommand, BatchCommands, BatchError, Blob, EntryMeta, IdList, NewMessage, publishes_max,
 };
-use crate::format::outcome::{LOST, QUEUE_DELETED, UNLEASED};
+use crate::format::outcome::{LOST, QUEUE_DELETED, UNLEASED, moved_entries};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::log::{PublishCommand, is_logged};
 use crate::queue::Queue;
@@ -49,6 +49,11 @@ impl PeerReceipt for RemoteBatchReceipt {
 
     fn record_loss(&self, position: u32) {
         self.rejected.lock().push(position | LOST);
+    }
+
+    fn record_move(&self, position: u32, source: QueueId) -> bool {
+        self.rejected.lock().extend(moved_entries(position, source));
+        true
     }
 }
 
@@ -156,9 +161,20 @@ impl MessageRun<'_> {
                 .for_each(|position| receipt.reject_as_lost(position));
             return;
         }
-        let route = Route::of(self.target_ids().filter_map(|id| engine.target_of_peer(id)));
+        let mut moved_count = 0;
+        let route = Route::of(self.target_ids().filter_map(|id| {
+            let queue = engine.target_of_peer(id)?;
+            if queue.id == id {
+                return Some(queue);
+            }
+            moved_count += 1;
+            for position in self.positions() {
+                receipt.record_move(position, id);
+            }
+            None
+        }));
         receipt.add_limited_queues(&route);
-        if route.queues().count() < self.target_ids().len() {
+        if route.queues().count() + moved_count < self.target_ids().len() {
             self.record_deleted_queues(local, receipt);
         }
         let outcomes = route.outcome_count() * self.messages.len() as u32;

@@ -21,7 +21,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::base::clock;
 use crate::format::batch::{BatchCommand, BatchCommands, message_bytes, publish_targets};
-use crate::format::outcome::LOST;
+use crate::format::outcome::{LOST, split_moved};
 use crate::log::completion::Completion;
 use crate::log::remote_group_id;
 use crate::replication::epochs::Epochs;
@@ -50,6 +50,8 @@ pub(crate) struct BatchSender {
     waiting: Mutex<BTreeMap<u64, RemoteBatch>>,
     /// Held while batches are given up.
     giving_up: Mutex<()>,
+    /// The batches that have left `waiting`, and whose messages for a replaced queue are not held yet.
+    moving: AtomicUsize,
 }
 
 impl BatchSender {
@@ -67,6 +69,7 @@ impl BatchSender {
             numbers: Default::default(),
             waiting: Default::default(),
             giving_up: Default::default(),
+            moving: AtomicUsize::new(0),
         })
     }
 }
@@ -172,14 +175,26 @@ impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
 impl BatchSender {
     /// Handles another node's response to a forwarded batch.
     pub(in crate::replication) fn on_publish_result(&self, number: u64, refused: &[u32]) {
-        let sent = self.waiting.lock().remove(&number);
-        let Some(sent) = sent else { return };
+        let (answer, moved) = split_moved(refused);
+        let mut waiting = self.waiting.lock();
+        let Some(mut sent) = waiting.remove(&number) else {
+            return;
+        };
+        if moved.is_empty() {
+            drop(waiting);
+        } else {
+            self.moving.fetch_add(1, Ordering::AcqRel);
+            drop(waiting);
+            let engine = &self.local.engine;
+            sent.completions = engine.hold_moved(number, &sent.payload, sent.completions, &moved);
+            self.moving.fetch_sub(1, Ordering::AcqRel);
+        }
         on_remote_batch_completed(&self.local.engine, &sent.payload);
         self.outcomes.complete_batch(AnsweredBatch {
             group: Some(remote_group_id(sent.group.to)),
             payload: sent.payload,
             completions: sent.completions,
-            answer: refused.to_vec(),
+            answer,
         });
         sent.group.on_batch_completed();
     }
@@ -196,9 +211,10 @@ impl BatchSender {
     /// Returns whether a pending batch has a message for this queue.
     pub(in crate::replication) fn awaits_answer_for(&self, queue: QueueId) -> bool {
         let waiting = self.waiting.lock();
-        waiting.values().any(|batch| {
+        let names_queue = |batch: &RemoteBatch| {
             publish_targets(&batch.payload).any(|targets| targets.iter().any(|id| id == queue.0))
-        })
+        };
+        self.moving.load(Ordering::Acquire) > 0 || waiting.values().any(names_queue)
     }
 
     /// Gives up the batches that could not be sent. Called on each tick.
