@@ -315,7 +315,7 @@ async fn hold_while_draining(broker: &Broker, client: &mut Client) -> Client {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ack_waits_behind_a_publish_without_a_confirm_until_the_seal_ends() {
     let (_dir, broker, mut client) = start_with_client().await;
-    let _holder = hold_while_draining(&broker, &mut client).await;
+    let holder = hold_while_draining(&broker, &mut client).await;
     client.declare("jobs", true, &[]).await;
     client.publish("", "jobs", "job");
     client.channel.end_turn();
@@ -333,8 +333,9 @@ async fn an_ack_waits_behind_a_publish_without_a_confirm_until_the_seal_ends() {
     let (vhost, queue) = (VhostName::new("/"), QueueName::new("q"));
     broker.cancel_conversion(&vhost, &queue).await.unwrap();
     worker.channel.wait_for_deferred_acks().await;
-    until("the job has ended with its result", || {
-        counts(&broker, "jobs").messages() == 0 && counts(&broker, "q").ready == 1
+    assert_eq!(holder.take_sent(1).await, [delivery(2, false, "result")]);
+    until("the job has ended", || {
+        counts(&broker, "jobs").messages() == 0
     })
     .await;
 }
