@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::{apply, broker, files, hash, plan};
 use crate::desired_state::DesiredState;
+use crate::desired_state::PlanningCache;
 use crate::metadata::{FileObject, FileOwner, Metadata};
 use crate::names::{QueueName, VhostName};
 
