@@ -8,10 +8,10 @@ use std::time::Duration;
 use amqp::{Table, Value};
 use broker::{
     BindQueue, Broker, BrokerOptions, Channel, Consume, DeclareQueue, Outbox, Outgoing, Publish,
-    Session, SessionOptions,
+    Session, SessionOptions, Signal,
 };
 use broker_core::metadata::{QueueId, QueueRecord, initial_changes};
-use broker_core::{ConsumerTag, QueueName, UserName, VhostName};
+use broker_core::{ConsumerTag, QueueName, Refusal, UserName, VhostName};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
@@ -341,4 +341,13 @@ impl Client {
 
 pub(crate) fn quorum() -> [(&'static str, Value); 1] {
     [("x-queue-type", Value::from("quorum"))]
+}
+
+/// Waits until the client's commit no longer waits for a queue, and continues it.
+pub(crate) async fn resume(client: &mut Client) -> Result<(), Refusal> {
+    let signalled =
+        async { while client.session.next_signal().await != (Signal::Resume { channel: 1 }) {} };
+    let waited = tokio::time::timeout(Duration::from_secs(20), signalled).await;
+    assert!(waited.is_ok(), "the commit still waits");
+    client.channel.resume().await
 }

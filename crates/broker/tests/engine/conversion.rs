@@ -10,7 +10,7 @@ use broker_core::settings::QueueKind;
 use broker_core::{QueueName, Refusal, VhostName};
 use test_kit::wait::until;
 
-use crate::client::{Client, Sent, id_of, open, record, start_with_client, stop};
+use crate::client::{Client, Sent, id_of, open, record, resume, start_with_client, stop};
 use crate::quorum::counts;
 
 fn conversion(broker: &Broker) -> Option<Conversion> {
@@ -176,7 +176,11 @@ async fn a_transaction_that_began_before_the_conversion_reaches_the_quorum_queue
     writer.channel.end_turn();
     request(&broker).await;
     await_switch(&broker).await;
-    assert!(writer.channel.tx_commit().await.unwrap());
+    // The metadata has the switch a moment before the queue admits publishes again.
+    if !writer.channel.tx_commit().await.unwrap() {
+        resume(&mut writer).await.unwrap();
+        assert_eq!(writer.take_sent(1).await, [Sent::CommitOk]);
+    }
     assert_eq!(client.drain("q").await, ["0", "committed"]);
 }
 

@@ -1,25 +1,15 @@
 //! A commit waits for a full queue as a whole, and then takes effect completely or not at all.
 
 use std::assert_matches;
-use std::time::Duration;
 
 use amqp::Value;
-use broker::{Broker, Signal};
+use broker::Broker;
 use broker_core::Refusal;
 use test_kit::wait::until;
 
 use super::ends::impatient;
 use super::{KINDS, declare, flow_of, numbers, publish};
-use crate::client::{Client, Sent, id_of, open_with, start};
-
-/// Waits until the client's commit no longer waits for a queue, and continues it.
-async fn resume(client: &mut Client) -> Result<(), Refusal> {
-    let signalled =
-        async { while client.session.next_signal().await != (Signal::Resume { channel: 1 }) {} };
-    let waited = tokio::time::timeout(Duration::from_secs(20), signalled).await;
-    assert!(waited.is_ok(), "the commit still waits");
-    client.channel.resume().await
-}
+use crate::client::{Client, Sent, id_of, open_with, resume, start};
 
 fn length(broker: &Broker, queue: &str) -> u64 {
     let counts = broker.queue_counts(id_of(broker, queue)).unwrap();
