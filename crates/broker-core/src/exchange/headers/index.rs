@@ -166,7 +166,9 @@ fn key_of(name: &[u8], value: &Value) -> u64 {
         Value::Table(table) => Some(FxBuildHasher.hash_one(distinct_keys(table.iter()))),
         _ => value.as_i64().map(i64::cast_unsigned),
     };
-    FxBuildHasher.hash_one((name, number, value.as_bytes()))
+    // Keys sort by their names, so bindings with the same names give a message only one path to follow.
+    let of_value = FxBuildHasher.hash_one((name, number, value.as_bytes())) as u32;
+    (FxBuildHasher.hash_one(name) << 32) | u64::from(of_value)
 }
 
 #[cfg(test)]
