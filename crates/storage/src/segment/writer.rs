@@ -1,7 +1,7 @@
 //! Writes the open segment of one store: appends items, syncs them, and closes the segment with a
 //! footer when it is full. One thread uses it at a time.
 
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::mem;
 use std::sync::Arc;
 
@@ -24,6 +24,9 @@ pub(super) struct SegmentWriter {
     open: Option<OpenSegment>,
     /// Whether a segment was created since the directory was last synced.
     created: bool,
+    /// Set while a sync is running, and for ever if it fails. Until the storage has stopped, another thread
+    /// could otherwise sync again, which would succeed without the lost pages.
+    is_in_doubt: bool,
     /// Whether the newest segment on disk has been loaded.
     pub(super) loaded: bool,
     /// Whether the store was removed from the table of stores. Nothing may be appended then.
@@ -145,14 +148,25 @@ impl SegmentWriter {
         Ok(self.open.insert(open))
     }
 
+    fn check_no_sync_failed(&self, files: &OpenFiles) -> Result<()> {
+        if self.is_in_doubt {
+            let error = io::Error::other("an earlier sync of this queue's segments has failed");
+            return Err(error).during("sync", files.dir());
+        }
+        Ok(())
+    }
+
     /// Writes the buffered items so that they can be read. On the durable tier, also syncs them.
     pub(super) fn sync(&mut self, files: &OpenFiles) -> Result<()> {
+        self.check_no_sync_failed(files)?;
         if let Some(open) = self.open.as_mut() {
             open.write(files)?;
             if let Some(file) = open.file.take()
                 && files.is_durable()
             {
+                self.is_in_doubt = true;
                 file.sync().during("sync", &files.path(open.key))?;
+                self.is_in_doubt = false;
                 open.synced = open.written;
                 files.note_written(open.key, &*file, open.written);
             }
@@ -169,6 +183,7 @@ impl SegmentWriter {
     /// Closes the open segment with its footer. If the entries are not cached, they are read back
     /// from the file. The cache is bounded because thousands of stores may have an open segment.
     pub(super) fn close(&mut self, files: &OpenFiles) -> Result<()> {
+        self.check_no_sync_failed(files)?;
         let Some(mut open) = self.open.take() else {
             return Ok(());
         };
@@ -182,6 +197,7 @@ impl SegmentWriter {
             None => files.get(open.key).during("open", &path)?,
         };
         let segment = SegmentFile::new(files, open.key, file);
+        self.is_in_doubt = true;
         if let Some(entries) = open.entries {
             write_footer(&segment, entries.entries(), open.written)?;
         } else {
@@ -196,6 +212,7 @@ impl SegmentWriter {
                 }
             }
         }
+        self.is_in_doubt = false;
         files.note_written(open.key, &*segment.file, open.written);
         Ok(())
     }

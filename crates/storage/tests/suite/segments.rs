@@ -91,6 +91,27 @@ fn segment_names(disk: &SimulatedDisk) -> Vec<String> {
 }
 
 #[test]
+fn no_sync_of_a_store_succeeds_after_one_has_failed() {
+    let disk = SimulatedDisk::default();
+    let storage = open(&disk);
+    let segments = storage.segments();
+    let append_and_sync = |id| {
+        let item = Item {
+            id,
+            attributes: 0,
+            parts: &[b"body"],
+        };
+        segments.append(STORE, &[item]).unwrap();
+        segments.sync(&[STORE])
+    };
+    append_and_sync(1).unwrap();
+    disk.fail_sync_after(0);
+    assert!(append_and_sync(2).is_err());
+    assert!(segments.sync(&[STORE]).is_err());
+    assert!(append_and_sync(3).is_err());
+}
+
+#[test]
 fn a_small_intact_segment_is_recovered_with_few_reads_and_no_write() {
     let disk = SimulatedDisk::default();
     let moved = append(open(&disk).segments(), STORE, 1..2);
