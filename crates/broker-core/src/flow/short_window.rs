@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 /// The short window holds what is stored in twice the log's shortest drain time, plus this.
-const DELAY_TARGET: Duration = Duration::from_millis(2);
+const DELAY_TARGET: Duration = Duration::from_micros(3_500);
 /// The window begins with this size, and never has less.
 const BYTES_MIN: u64 = 64 << 10;
 /// A sample counts as at most this multiple of its bytes, because a very short time is inexact.
