@@ -176,6 +176,36 @@ fn a_redrive_keeps_its_filter_and_its_priorities_across_a_change_of_leader() {
 }
 
 #[test]
+fn a_move_and_a_discard_wait_for_a_new_leader_to_learn_what_the_clients_hold() {
+    let cluster = TestCluster::start();
+    let (leading, _) = leader_and_follower(&cluster, "q");
+    leading.declare(&QueueSpec::durable("target"));
+    leading.put_all("q", ["a", "b", "c"]);
+    let first = cluster.leader("q", 1);
+    let [second, silent] = others(first);
+    let requests = [
+        (second, "discard", json!({"limit": 1}), "discarded", 1),
+        (
+            first,
+            "move",
+            json!({"to": {"queue": "target"}}),
+            "moved",
+            2,
+        ),
+    ];
+    for (next, action, request, key, count) in requests {
+        let (http, path) = (cluster.http(next), format!("/api/queues/%2F/q/{action}"));
+        // Each new leader waits a second for this node.
+        cluster.node(silent).pause();
+        cluster.move_leader("q", next, next);
+        expect_soon("the leader", &next, || cluster.leader("q", next));
+        expect_soon("its status", &200, || http.status("/api/queues/%2F/q/peek"));
+        assert_eq!(http.post(&path, &request)[key], count);
+        cluster.node(silent).resume();
+    }
+}
+
+#[test]
 fn large_deliveries_wait_for_the_memory_of_their_consumers_node() {
     const CONSUMERS: u64 = 12;
     let cluster = TestCluster::of_nodes(3, &["memory.high_watermark=256MiB"]);

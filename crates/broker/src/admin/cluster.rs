@@ -2,12 +2,15 @@
 //! may involve other nodes: purge, retry, queue deletion and rebalancing.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::{QueueDeletion, QueueId, QueueRecord};
 use broker_core::settings::QueueKind;
 use cluster::{GroupStatus, NodeId, Role};
+use tokio::time::{Instant, sleep};
 
+use crate::base::limits::{REMOTE_CALL_MS_MAX, RESYNC_RETRY_DELAY};
 use crate::broker::Broker;
 use crate::replication::membership::voters::non_voters;
 use crate::replication::rpc::Leader;
@@ -255,6 +258,23 @@ impl Broker {
     pub fn leads_queue(&self, queue: QueueId) -> bool {
         let queue = self.node().context().queue(queue);
         queue.is_some_and(|queue| !self.node().context().is_remote(&queue))
+    }
+
+    /// Waits while this node is a new leader of the queue that has yet to learn which messages the
+    /// clients hold. Returns whether it leads the queue then.
+    pub async fn leads_queue_after_resync(&self, queue: QueueId) -> bool {
+        let context = self.node().context();
+        let deadline = Instant::now() + Duration::from_millis(REMOTE_CALL_MS_MAX);
+        while let Some(queue) = context.queue(queue)
+            && !context.is_remote(&queue)
+            && Instant::now() < deadline
+        {
+            if !context.is_resyncing(queue.driver) {
+                return true;
+            }
+            sleep(RESYNC_RETRY_DELAY).await;
+        }
+        false
     }
 
     /// Returns the queue's leader if that is another node.

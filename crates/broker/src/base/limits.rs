@@ -74,3 +74,6 @@ pub(crate) const METADATA_MS_MAX: u64 = 20_000;
 /// The number of tracked publish rates of users and vhosts at which entries are evicted that are
 /// idle and used by no channel.
 pub(crate) const PUBLISH_RATES_MAX: usize = 10_000;
+
+/// The delay before a request is tried again while its queue's leader is resyncing.
+pub(crate) const RESYNC_RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(50);

@@ -191,7 +191,9 @@ pub(super) async fn move_ready(
         }
     }
     let entries = Vec::from_iter(copies.keys().copied());
-    for entry in connection.channel().await.reserve_messages(id, &entries) {
+    // After a change of leader, the next round tries again.
+    let reserved = connection.channel().await.reserve_messages(id, &entries);
+    for entry in reserved.unwrap_or_default() {
         let (properties, body) = &copies[&entry];
         let publish = Publish {
             exchange: &exchange,

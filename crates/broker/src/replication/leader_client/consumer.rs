@@ -22,7 +22,7 @@ use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::LeaderClient;
-use crate::base::limits::REMOTE_CALL_MS_MAX;
+use crate::base::limits::{REMOTE_CALL_MS_MAX, RESYNC_RETRY_DELAY};
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 use crate::client::outbox::OUTBOX_HIGH_WATER;
@@ -34,9 +34,6 @@ use crate::replication::rpc::{CallError, Leader};
 /// When a connection's outbox holds this many bytes, all of its remote consumers are paused at
 /// once, instead of each after its own next deliveries.
 const PAUSE_ALL_BYTES: usize = 8 * OUTBOX_HIGH_WATER;
-
-/// The delay before a new consumer is attached again while its queue's leader is resyncing.
-const RESYNC_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A consumer of this node on a queue that another node may lead.
 pub(crate) struct Attachment {

@@ -41,26 +41,47 @@ impl PlannedMove<'_> {
     }
 }
 
+fn changing_leader(queue: &Queue, action: &str) -> Refusal {
+    let name = &queue.name;
+    Refusal::NoMajority {
+        what: format!("'{name}' is changing its leader, and nothing was {action}; try again")
+            .into(),
+    }
+}
+
 impl Channel {
     /// Reserves those of the messages that are ready or scheduled, and returns their ids in ascending
     /// order. The others are gone or unacked.
-    pub fn reserve_messages(&mut self, queue: QueueId, entries: &[u64]) -> Vec<u64> {
-        let decides = |queue: &Arc<Queue>| {
-            !self.node.context().is_remote(queue) && !self.node.context().is_resyncing(queue.driver)
+    ///
+    /// # Errors
+    /// `NoMajority` if this node cannot decide that, because the queue is changing its leader.
+    pub fn reserve_messages(
+        &mut self,
+        queue: QueueId,
+        entries: &[u64],
+    ) -> Result<Vec<u64>, Refusal> {
+        let context = self.node.context();
+        let Some(queue) = context.queue(queue) else {
+            return Ok(Vec::new());
         };
-        let Some(queue) = self.node.context().queue(queue).filter(decides) else {
-            return Vec::new();
-        };
+        let decides = || !context.is_remote(&queue) && !context.is_resyncing(queue.driver);
+        if !decides() {
+            return Err(changing_leader(&queue, "moved"));
+        }
         self.state
             .deliveries
             .lock()
-            .record_queue(queue.id, |id| self.node.context().has_queue(id));
+            .record_queue(queue.id, |id| context.has_queue(id));
         let entries: Vec<EntryId> = entries.iter().copied().map(EntryId).collect();
-        let mut held = queue.reserve_scheduled(self.node.context(), &self.state, &entries);
-        held.extend(queue.reserve_entries(self.node.context(), &self.state, &entries));
+        let mut held = queue.reserve_scheduled(context, &self.state, &entries);
+        held.extend(queue.reserve_entries(context, &self.state, &entries));
+        // A leader that has stepped down meanwhile reserves nothing, although the messages are ready.
+        if held.is_empty() && !decides() {
+            return Err(changing_leader(&queue, "moved"));
+        }
         held.sort_unstable();
         queue.mark_reserved(&self.state);
-        held.into_iter().map(|id| id.0).collect()
+        Ok(held.into_iter().map(|id| id.0).collect())
     }
 
     /// Removes those of the messages that are ready, scheduled or delayed. Returns their number once
@@ -86,13 +107,7 @@ impl Channel {
                 queue.discard(context, &entries, deferred)
             }),
         };
-        let removed = removed.ok_or_else(|| Refusal::NoMajority {
-            what: format!(
-                "'{}' is changing its leader, and nothing was discarded; try again",
-                queue.name
-            )
-            .into(),
-        })?;
+        let removed = removed.ok_or_else(|| changing_leader(&queue, "discarded"))?;
         match queue.driver {
             QueueDriver::Replicated(_) if logged_by.is_some() => {}
             QueueDriver::Replicated(_) => commit_removals(context, &queue).await?,

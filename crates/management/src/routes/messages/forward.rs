@@ -125,7 +125,7 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
     if let QueueOperationKind::DiscardDelayed(request) = work {
         let (id, is_durable) =
             readable_store(&api, &operation.caller, &operation.vhost, &operation.queue).await?;
-        if is_durable && !api.broker().leads_queue(id) {
+        if is_durable && !api.broker().leads_queue_after_resync(id).await {
             return Err(delayed::no_leader());
         }
         let source = DiscardSource {
@@ -135,7 +135,7 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
         return discard::run(operation, source, api, *request).await;
     }
     let record = readable_queue(&operation, &api).await?;
-    if !api.broker().leads_queue(record.id) {
+    if !api.broker().leads_queue_after_resync(record.id).await {
         return Err(ApiError::Unavailable(
             "the queue currently has no leader; try again later".into(),
         ));

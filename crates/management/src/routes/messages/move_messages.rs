@@ -296,7 +296,9 @@ impl MoveJob {
                 match Self::run_batch(&part, caller, &mut listed, progress.clone()).await {
                     Ok(further) => progress = further,
                     // What has been moved must be reported, so the refusal is left to the next request.
-                    Err(ApiError::NeedsConsent { .. }) if progress.report.moved > 0 => {
+                    Err(ApiError::NeedsConsent { .. } | ApiError::Unavailable(_))
+                        if progress.report.moved > 0 =>
+                    {
                         break 'walk true;
                     }
                     Err(error) => return Err(error),
@@ -653,7 +655,7 @@ async fn move_selected(
     outcome: &mut MoveReport,
 ) -> Result<u64> {
     let entries: Vec<u64> = chosen.iter().map(|chosen| chosen.entry).collect();
-    let held = client.channel().reserve_messages(queue, &entries);
+    let held = client.channel().reserve_messages(queue, &entries)?;
     // Skip messages that were delivered to a consumer in the meantime.
     let ours: Vec<&SelectedMessage> = chosen
         .iter()
