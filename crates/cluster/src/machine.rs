@@ -189,12 +189,6 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
 
-    /// Returns whether no client waits for this member to apply entries while it follows. In a busy group it
-    /// then applies several together, a few milliseconds later. This must not block.
-    fn may_follow_late(&self) -> bool {
-        false
-    }
-
     /// Returns whether state from outside this log, which applying entries depends on, is out of
     /// date. Applying is then delayed for a limited time. Clients wait while a leader does that.
     fn awaits_dependencies(&self, _is_leader: bool) -> bool {

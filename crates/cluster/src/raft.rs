@@ -19,7 +19,7 @@
 //! | `non_member`, `survey`, `membership` | Nodes that are not members; finding a lost majority; changes of membership |
 //! | `bootstrap`, `log_retention` | Members with an empty log; purging the log |
 //! | `replica` | `Replica`: the log, the links and openraft, which all modules above share |
-//! | `crash_start`, `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `spare_members`, `apply_schedule`, `inbox`, `former_leaders`, `latest` | State that needs no other part of the group |
+//! | `crash_start`, `transfer_state`, `lease`, `announcement`, `pending`, `pacing`, `spare_members`, `inbox`, `former_leaders`, `latest` | State that needs no other part of the group |
 //! | `validation` | Protection against invalid messages |
 //! | `force_new_cluster`, `conversion` | Making one node the only member |
 //! | `salvage` | Rebuilding a damaged log from the copies of other members |
@@ -35,7 +35,6 @@ mod adapter;
 mod announcement;
 mod append_call;
 mod append_stream;
-mod apply_schedule;
 mod bootstrap;
 mod checksums;
 mod control;

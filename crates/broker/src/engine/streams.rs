@@ -191,11 +191,6 @@ impl Engine {
         self.streams.ids.lock().insert(stream.id);
     }
 
-    /// Returns whether there is a stream, or was one until the last tick.
-    pub(crate) fn has_streams(&self) -> bool {
-        !self.streams.ids.lock().is_empty()
-    }
-
     pub(crate) fn all_streams(&self) -> Vec<(Arc<Queue>, Arc<Stream>)> {
         let mut found = Vec::new();
         self.streams.ids.lock().retain(|id| {

@@ -345,13 +345,6 @@ impl StateMachine for ReplicatedGroup {
             && metadata.is_some_and(|group| !group.has_applied(u64::MAX))
     }
 
-    /// Confirms and the deliveries of queues come from the leader, but a stream's consumers read their
-    /// own node's replica.
-    fn may_follow_late(&self) -> bool {
-        self.replication()
-            .is_some_and(|replication| !replication.local.engine.has_streams())
-    }
-
     fn fail(&self, why: FatalError) {
         self.local.fail(why);
     }

@@ -7,19 +7,17 @@
 use std::sync::Arc;
 
 use openraft::raft::AppendError;
-use tokio::time::Instant;
 
 use super::bootstrap;
 use super::checksums::batch_of;
 use super::encoding::{AppendReply, Eligibility, GroupStopped};
 use super::inbox::Admission;
 use super::shared::GroupState;
-use super::types::{Append, LogId, Raft, last_of};
+use super::types::{Append, Raft, last_of};
 use super::validation;
 use crate::group::NodeId;
 use crate::links::Frame;
 use crate::machine::SnapshotMachine;
-use crate::staging::BATCH_LARGE_BYTES;
 
 impl<M: SnapshotMachine> GroupState<M> {
     pub(super) fn on_append(self: Arc<Self>, from: NodeId, frame: &Frame, request: Append) {
@@ -73,18 +71,6 @@ impl<M: SnapshotMachine> GroupState<M> {
         });
     }
 
-    /// Returns whether the entries up to `commit` are applied now, and not with a later request.
-    fn applies_now(&self, request: &Append, commit: LogId) -> bool {
-        self.apply_schedule.is_due(Instant::now(), || {
-            let batches = request.entries.iter().filter_map(batch_of);
-            let newest = request.entries.last();
-            newest.is_some_and(|entry| entry.log_id.index > commit.index)
-                && batches.map(|batch| batch.len()).sum::<usize>() < BATCH_LARGE_BYTES
-                && !self.bootstrap.is_behind()
-                && self.machine.may_follow_late()
-        })
-    }
-
     /// Returns the reply to a request, or `None` if it is dropped.
     async fn append(
         &self,
@@ -126,7 +112,7 @@ impl<M: SnapshotMachine> GroupState<M> {
             self.replica.last_contact.record();
             if request.prev_log_id.is_none_or(|id| log.contains(id)) {
                 accepted.record(vote, last_of(&request));
-                request.leader_commit = commit.filter(|id| self.applies_now(&request, *id));
+                request.leader_commit = commit;
             }
         }
         // openraft handles these in order, so it releases the lock once the log has the entries.

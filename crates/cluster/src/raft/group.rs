@@ -11,7 +11,6 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, RwLock};
 
 use super::append_stream::WINDOW_BYTES;
-use super::apply_schedule::ApplySchedule;
 use super::bootstrap::{Bootstrap, InitialMemberFlag};
 use super::force_new_cluster;
 use super::history::LogHistory;
@@ -134,7 +133,6 @@ impl<M: SnapshotMachine> RaftGroup<M> {
             open_votes: Arc::default(),
             heartbeat_inbox: Inbox::new(HEARTBEAT_INBOX_BYTES),
             entry_inbox: Inbox::new(ENTRY_INBOX_BYTES),
-            apply_schedule: ApplySchedule::default(),
             transfer: TransferState::default(),
             member_changes: Arc::new(MemberChanges::new(Arc::clone(&replica))),
             replica,

@@ -11,7 +11,6 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use super::apply_schedule::ApplySchedule;
 use super::bootstrap::Bootstrap;
 use super::former_leaders::FormerLeaders;
 use super::inbox::Inbox;
@@ -45,7 +44,6 @@ pub(super) struct GroupState<M: SnapshotMachine> {
     pub(super) open_votes: Arc<()>,
     pub(super) heartbeat_inbox: Inbox,
     pub(super) entry_inbox: Inbox,
-    pub(super) apply_schedule: ApplySchedule,
     pub(super) transfer: TransferState,
     pub(super) member_changes: Arc<MemberChanges>,
     pub(super) instance: Mutex<Instance>,
