@@ -102,8 +102,8 @@ pub(crate) struct AckBarrier {
 }
 
 impl AckBarrier {
-    /// Raises a barrier for a publish that is being parked. Only the connection's task calls this.
-    /// `is_kept` says whether the default dead-letter queue would keep the publish.
+    /// Raises a barrier for a publish that is being parked, or held by a conversion. Only the connection's
+    /// task calls this. `is_kept` says whether the default dead-letter queue would keep the publish.
     pub(crate) fn raise(connection: &Arc<ConnectionState>, is_kept: bool) -> Self {
         let barriers = &connection.ack_barriers;
         barriers.is_used.store(true, Ordering::Relaxed);

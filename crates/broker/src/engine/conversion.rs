@@ -13,6 +13,7 @@ use broker_core::metadata::{ConversionEvent, ConversionPhase, QueueId, QueueReco
 use self::redirects::Stage;
 use super::Engine;
 use crate::log::completion::Completion;
+use crate::queue::admission::Gate;
 use crate::queue::{Queue, QueueDriver};
 
 /// How often a node checks whether the home has answered its last publishes for a source.
@@ -95,13 +96,18 @@ impl Engine {
                 _ => Stage::Draining,
             };
             let is_home = self.context.leads(source.driver);
-            self.redirects.set(&source, &copy, is_home, stage);
+            // The gates come first, so that a parked message is never held, which would lift its barrier.
             if stage == Stage::Sealed {
-                copy.admission.set_gated(true);
-                if is_home {
-                    source.admission.set_gated(true);
-                }
+                copy.admission.set_gate(Gate::Closed);
             }
+            let holds_here = is_home && stage == Stage::Sealed;
+            let gate = if holds_here {
+                Gate::Closed
+            } else {
+                Gate::Closing
+            };
+            source.admission.set_gate(gate);
+            self.redirects.set(&source, &copy, is_home, stage);
         }
     }
 
@@ -123,6 +129,8 @@ impl Engine {
         let Some((source, converted)) = context.queue(source).zip(context.queue(record.id)) else {
             return;
         };
+        // It stays gated, so that a publish on an old route does not skip admission control.
+        source.admission.set_gate(Gate::Closed);
         converted.end_copy(context, source.id);
         self.reconfigure(&converted, &record.settings);
         let is_home = context.leads(source.driver);
@@ -132,9 +140,9 @@ impl Engine {
         if let Some(cluster) = self.cluster() {
             cluster.move_attached(&source, &converted);
         }
-        for mut parked in source.admission.hand_over(context, &source) {
+        for mut parked in source.admission.close(context, &source) {
             // On a node that has missed the seal, later messages may have been admitted already.
-            if converted.admission.is_gated() {
+            if converted.admission.gate() == Gate::Closed {
                 parked = converted.admission.take_over(context, &converted, parked);
             }
             self.publish_parked(&source, parked);

@@ -62,11 +62,12 @@ use crate::resources::memory::ENTRY_BYTES;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
+pub(crate) use self::conversion::Gate;
 pub(crate) use self::round_robin::{LeaderState, ReleasedBatch};
 
 /// Flag: the queue has a capacity or a memory limit, or is under a disk limit that is near.
 const LIMITED: u8 = 1;
-/// Flag: a channel is held, memory or disk space is short, the home is absent, the queue is gated, or a
+/// Flag: a channel is held, memory or disk space is short, the home is absent, the gate is not open, or a
 /// change of fullness has yet to be reported.
 const BUSY: u8 = 2;
 
@@ -170,8 +171,8 @@ pub(crate) struct AdmissionState {
     may_have_commit_parts: bool,
     /// The queue's readers. Set only while a commit may be waiting for admission.
     readers: Option<Readers>,
-    /// Whether a conversion keeps publishes parked (`conversion`).
-    is_gated: bool,
+    /// What a conversion does to publishes (`conversion`).
+    gate: Gate,
     releasing: bool,
     closed: bool,
 }
@@ -254,7 +255,7 @@ impl AdmissionState {
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
             readers: None,
-            is_gated: false,
+            gate: Gate::Open,
             releasing: false,
             closed: false,
         }
@@ -487,7 +488,7 @@ impl AdmissionControl {
             || state.dead_letter_block.is_some()
             || state.disk_hold.is_some()
             || state.absent_home.is_some()
-            || state.is_gated
+            || state.gate != Gate::Open
             || !state.wait_list.is_empty()
             || state.fullness.has_unreported_change();
         let flags = (u8::from(limited) * LIMITED) | (u8::from(busy) * BUSY);
@@ -517,7 +518,7 @@ impl AdmissionControl {
             return Admission::Admit;
         }
         // A source needs its gate only for the publishes that nobody would send again.
-        if state.is_gated && (publish.is_plain || queue.kind != QueueKind::Classic) {
+        if state.is_gated() && (publish.is_plain || queue.kind != QueueKind::Classic) {
             self.hold(context, queue, &mut state, channel);
             return Admission::Park;
         }
@@ -887,7 +888,7 @@ impl AdmissionControl {
     ) -> ReleasedBatch {
         let (now, mut released) = (clock::now(), ReleasedBatch::default());
         let mut state = self.state();
-        if state.releasing || state.closed || state.is_gated {
+        if state.releasing || state.closed || state.is_gated() {
             return released;
         }
         released.messages = state.take_commit_parts(context, queue, now);
@@ -968,7 +969,7 @@ impl AdmissionControl {
             context.page_out(queue, keep_bytes);
         }
         state.retries.is_check_due = true;
-        if state.is_gated && !state.needs_draining() {
+        if state.is_gated() && !state.needs_draining() {
             state.waited_for_disk_at = now;
         }
         let home_timeout = state.check_home(context, queue);

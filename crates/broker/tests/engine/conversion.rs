@@ -304,53 +304,102 @@ async fn parked_messages_go_on_waiting_for_the_capacity_and_keep_their_order() {
     assert_eq!(worker.take_sent(11).await, expected);
 }
 
-/// Returns a worker whose delivery keeps the conversion of `q` from its switch.
-async fn hold_while_draining(broker: &Broker, client: &mut Client) -> Client {
+/// Declares `q`, and returns a worker whose delivery will keep its conversion from the switch.
+async fn connect_holder(broker: &Broker, client: &mut Client) -> Client {
     let single_active = [("x-single-active-consumer", Value::Bool(true))];
     fill(client, 1, &single_active).await;
     let mut worker = Client::connect(broker);
     worker.consume("q", "worker", false).await;
     assert_eq!(worker.take_sent(1).await, [delivery(1, false, "0")]);
-    request(broker).await;
-    await_phase(broker, ConversionPhase::Draining).await;
     worker
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_ack_waits_behind_a_publish_without_a_confirm_until_the_seal_ends() {
-    let (_dir, broker, mut client) = start_with_client().await;
-    let holder = hold_while_draining(&broker, &mut client).await;
+async fn begin_draining(broker: &Broker) {
+    request(broker).await;
+    await_phase(broker, ConversionPhase::Draining).await;
+}
+
+async fn hold_while_draining(broker: &Broker, client: &mut Client) -> Client {
+    let holder = connect_holder(broker, client).await;
+    begin_draining(broker).await;
+    holder
+}
+
+/// Returns a worker without confirms that has one delivery of the queue `jobs`.
+async fn connect_worker(broker: &Broker, client: &mut Client) -> Client {
     client.declare("jobs", true, &[]).await;
     client.publish("", "jobs", "job");
     client.channel.end_turn();
     client.confirmed(2).await;
-    let mut worker = Client::connect(&broker);
+    let mut worker = Client::connect(broker);
     worker.consume("jobs", "worker", false).await;
     assert_eq!(worker.take_sent(1).await, [delivery(1, false, "job")]);
-    seal(&broker).await;
+    worker
+}
 
-    worker.publish("", "q", "result");
+/// Acks the job, whose result waits for a sealed `q`, and checks that it ends only with the seal.
+async fn ack_and_cancel(broker: &Broker, worker: &mut Client, holder: &Client) {
     worker.channel.ack(1, false).unwrap();
     worker.channel.end_turn();
-    assert_eq!(counts(&broker, "jobs").unacked, 1);
+    assert_eq!(counts(broker, "jobs").unacked, 1);
 
     let (vhost, queue) = (VhostName::new("/"), QueueName::new("q"));
     broker.cancel_conversion(&vhost, &queue).await.unwrap();
     worker.channel.wait_for_deferred_acks().await;
     assert_eq!(holder.take_sent(1).await, [delivery(2, false, "result")]);
     until("the job has ended", || {
-        counts(&broker, "jobs").messages() == 0
+        counts(broker, "jobs").messages() == 0
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ack_waits_behind_a_publish_without_a_confirm_until_the_seal_ends() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let holder = hold_while_draining(&broker, &mut client).await;
+    let mut worker = connect_worker(&broker, &mut client).await;
+    seal(&broker).await;
+    worker.publish("", "q", "result");
+    ack_and_cancel(&broker, &mut worker, &holder).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ack_waits_behind_a_publish_that_is_admitted_before_the_seal_and_staged_after_it() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let holder = connect_holder(&broker, &mut client).await;
+    let mut worker = connect_worker(&broker, &mut client).await;
+    worker.publish("", "q", "result");
+    begin_draining(&broker).await;
+    seal(&broker).await;
+    worker.channel.end_turn();
+    ack_and_cancel(&broker, &mut worker, &holder).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seal_within_a_turn_does_not_hold_a_publish_whose_ack_is_taken() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    let _holder = hold_while_draining(&broker, &mut client).await;
+    let mut worker = connect_worker(&broker, &mut client).await;
+    worker.publish("", "q", "result");
+    worker.channel.ack(1, false).unwrap();
+    seal(&broker).await;
+    worker.channel.end_turn();
+    until("the source has the result", || {
+        counts(&broker, "q").ready == 1
+    })
+    .await;
+    assert_eq!(record(&broker, "q").kind, QueueKind::Classic);
+    assert_eq!(counts(&broker, "jobs").unacked, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stop_during_the_seal_keeps_the_publishes_without_confirms() {
     let (dir, broker, mut client) = start_with_client().await;
-    let holder = hold_while_draining(&broker, &mut client).await;
+    let holder = connect_holder(&broker, &mut client).await;
     let mut publisher = Client::connect(&broker);
     // It is admitted before the seal, and staged after it.
     publisher.publish("", "q", "held");
+    begin_draining(&broker).await;
     seal(&broker).await;
     publisher.publish("", "q", "parked");
     publisher.channel.end_turn();

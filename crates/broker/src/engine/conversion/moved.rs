@@ -66,6 +66,7 @@ impl Engine {
                     blob: blob.to_vec(),
                     completion,
                     plain_publisher: plain_publisher.clone(),
+                    barrier: None,
                 };
                 self.add_moved(source, (number, position), publish);
             };

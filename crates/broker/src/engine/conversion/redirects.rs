@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use broker_core::metadata::{GroupId, QueueId};
 use parking_lot::RwLock;
 
+use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
 use crate::format::batch::EntryMeta;
 use crate::log::completion::Completion;
@@ -45,6 +46,8 @@ pub(super) struct HeldPublish {
     pub(super) completion: Completion,
     /// Its channel, if it has neither a confirm nor a transaction.
     pub(super) plain_publisher: Option<Arc<ChannelState>>,
+    /// Defers the acks that follow it. One that was handed back has been in flight, and so has none.
+    pub(super) barrier: Option<AckBarrier>,
 }
 
 /// The messages for one source that its home has handed back.

@@ -11,6 +11,7 @@ use broker_core::metadata::{GroupId, QueueId};
 
 use super::moved::hand_back;
 use super::redirects::{HeldPublish, Stage, Target};
+use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
 use crate::engine::route::Route;
 use crate::engine::{Engine, complete};
@@ -19,6 +20,7 @@ use crate::format::batch::{
 };
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::log::{self, EncodedPublishes, PublishCommand};
+use crate::queue::admission::Gate;
 use crate::resources::write_backlog::SharedWindow;
 
 /// Makes one outcome of those of a message whose queues no longer share a group.
@@ -215,6 +217,16 @@ impl Engine {
         }
     }
 
+    /// Defers the later acks of a channel's connection, unless its message for this queue will not be held.
+    fn barrier_for(&self, channel: &ChannelState, queue: QueueId) -> Option<AckBarrier> {
+        if let Some((Stage::Switched(_), _)) = self.redirects.stage_of(queue) {
+            return None;
+        }
+        let queue = self.queue_or_replacement(queue);
+        let is_kept = queue.is_some_and(|queue| self.keeps_given_up(&queue));
+        Some(AckBarrier::raise(&channel.connection, is_kept))
+    }
+
     fn hold_or_stage(
         &self,
         routed: Target,
@@ -222,6 +234,10 @@ impl Engine {
         completion: Completion,
         plain_publisher: Option<Arc<ChannelState>>,
     ) {
+        // This takes other locks, and so comes before that of the table.
+        let barrier = plain_publisher
+            .as_ref()
+            .and_then(|channel| self.barrier_for(channel, routed.1));
         let mut table = self.redirects.table.write();
         let is_diverted = table.diverts(routed.1);
         let (group, queue) = match table.get_mut(routed.1).filter(|_| is_diverted) {
@@ -241,6 +257,7 @@ impl Engine {
                     blob,
                     completion,
                     plain_publisher,
+                    barrier,
                 });
             }
         };
@@ -316,8 +333,9 @@ impl Engine {
                 }
                 drop(table);
                 let target = self.context.queue(queue);
-                if let Some(target) = target.filter(|target| target.admission.is_gated()) {
-                    target.admission.set_gated(false);
+                if let Some(target) = target.filter(|target| target.admission.gate() != Gate::Open)
+                {
+                    target.admission.set_gate(Gate::Open);
                     self.release_parked(&target);
                 }
                 return;
@@ -356,6 +374,8 @@ impl Engine {
                     publish.completion,
                 );
             }
+            // The acks behind it follow it into the log.
+            drop(publish.barrier);
             let backlog = &self.context.write_backlog;
             backlog.drain(window, publish.blob.len());
         }

@@ -6,21 +6,45 @@
 
 use std::sync::Arc;
 
-use super::AdmissionControl;
 use super::parked::{ParkedContent, ParkedPublish};
+use super::{AdmissionControl, AdmissionState};
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
 
+/// What a conversion does to the publishes for a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gate {
+    /// Nothing.
+    Open,
+    /// They pass, but do not skip admission control. So none waits in its channel's batch for the end of the
+    /// turn, where the seal would hold it behind the acks that followed it.
+    Closing,
+    /// The queue is gated.
+    Closed,
+}
+
+impl AdmissionState {
+    pub(super) fn is_gated(&self) -> bool {
+        self.gate == Gate::Closed
+    }
+}
+
 impl AdmissionControl {
-    /// Gates the queue or ends that. The caller then releases the parked messages that fit.
-    pub(crate) fn set_gated(&self, is_gated: bool) {
+    /// Sets the gate. After opening it, the caller releases the parked messages that fit. After closing it, no
+    /// parked message is on its way to being staged.
+    pub(crate) fn set_gate(&self, gate: Gate) {
         let mut state = self.state();
-        state.is_gated = is_gated;
+        state.gate = gate;
         self.set_flags(&state);
+        drop(state);
+        // Another thread may be staging a batch. It waits for nothing.
+        while gate == Gate::Closed && self.is_releasing() {
+            std::thread::yield_now();
+        }
     }
 
-    pub(crate) fn is_gated(&self) -> bool {
-        self.with_state(|state| state.is_gated)
+    pub(crate) fn gate(&self) -> Gate {
+        self.with_state(|state| state.gate)
     }
 
     /// Returns whether a thread is staging parked messages.
@@ -31,22 +55,7 @@ impl AdmissionControl {
     /// Returns whether a converted queue decides about the publishes for this one.
     pub(crate) fn is_replaced(&self) -> bool {
         let state = self.state.lock();
-        state.as_ref().is_some_and(|it| it.is_gated && it.closed)
-    }
-
-    /// Like [`AdmissionControl::close`], for a source that is replaced. It stays gated, so that a publish on
-    /// an old route does not skip admission control.
-    pub(crate) fn hand_over(
-        &self,
-        context: &QueueContext,
-        queue: &Queue,
-    ) -> Vec<Vec<ParkedPublish>> {
-        self.set_gated(true);
-        // Another thread may be staging a batch, which the rest must not overtake. It waits for nothing.
-        while self.with_state(|state| state.releasing) {
-            std::thread::yield_now();
-        }
-        self.close(context, queue)
+        state.as_ref().is_some_and(|it| it.is_gated() && it.closed)
     }
 
     /// Parks the messages that one channel had parked for the source, ahead of those that it has parked here.

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::engine::conversion::redirects::Stage;
 use crate::queue::Queue;
+use crate::queue::admission::Gate;
 use crate::session::node::Node;
 
 /// How long a request waits for a switch. One takes longer only if the home or the majority is lost, and the
@@ -55,7 +56,7 @@ impl Node {
             if target.admission.is_unrestricted() {
                 return;
             }
-            if !target.admission.is_gated() {
+            if target.admission.gate() != Gate::Closed {
                 // The thread that has opened the gate may not have begun with this.
                 self.engine.release_parked(target);
                 if !target.admission.is_releasing() {
