@@ -129,10 +129,14 @@ impl Engine {
         let Some((source, converted)) = context.queue(source).zip(context.queue(record.id)) else {
             return;
         };
-        // It stays gated, so that a publish on an old route does not skip admission control.
+        // This node may have missed the seal. The source stays gated, so that a publish on an old route does
+        // not skip admission control.
         source.admission.set_gate(Gate::Closed);
+        converted.admission.set_gate(Gate::Closed);
         converted.end_copy(context, source.id);
         self.reconfigure(&converted, &record.settings);
+        // The copy had no capacity, so no node has reported its size, and a replica here may lag.
+        converted.admission.mark_size_outdated();
         let is_home = context.leads(source.driver);
         self.redirects
             .set(&source, &converted, is_home, Stage::Switching);
@@ -140,12 +144,9 @@ impl Engine {
         if let Some(cluster) = self.cluster() {
             cluster.move_attached(&source, &converted);
         }
-        for mut parked in source.admission.close(context, &source) {
-            // On a node that has missed the seal, later messages may have been admitted already.
-            if converted.admission.gate() == Gate::Closed {
-                parked = converted.admission.take_over(context, &converted, parked);
-            }
-            self.publish_parked(&source, parked);
+        for parked in source.admission.close(context, &source) {
+            let commits = converted.admission.take_over(context, &converted, parked);
+            self.publish_parked(&source, commits);
         }
         self.remove_queue(source.id);
         self.activate_queue(&converted);
