@@ -13,7 +13,7 @@ use broker_core::metadata::QueueId;
 
 use super::Engine;
 use crate::client::channel_state::ChannelState;
-use crate::format::batch::{BatchCommand, BatchCommands, Blob, EntryMeta};
+use crate::format::batch::{Blob, EntryMeta, publishes};
 use crate::log::completion::Completion;
 use crate::queue::admission::commit_turn::TurnState;
 use crate::queue::admission::parked::{ParkedContent, ParkedMessage, ParkedPublish};
@@ -34,24 +34,11 @@ impl Engine {
         if !has_plain || self.context.failure.has_failed() {
             return waiting;
         }
-        let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
-        let publishes = commands.filter_map(|command| match command {
-            BatchCommand::Publish {
-                meta,
-                targets,
-                blob_at,
-                blob_len,
-            } => Some((
-                meta,
-                targets,
-                &payload[blob_at as usize..][..blob_len as usize],
-            )),
-            _ => None,
-        });
         let publishers = completions
             .iter()
             .flat_map(|it| std::iter::repeat_n(it.plain_publisher(), it.message_count()));
-        for (position, ((meta, targets, blob), channel)) in (0..).zip(publishes.zip(publishers)) {
+        let messages = publishes(payload).zip(publishers);
+        for (position, ((meta, targets, blob), channel)) in (0..).zip(messages) {
             let Some(channel) = channel.filter(|_| is_undelivered(position)) else {
                 continue;
             };

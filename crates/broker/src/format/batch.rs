@@ -1129,13 +1129,27 @@ pub(crate) fn publishes_max(payload: &[u8]) -> usize {
     payload.len() / PUBLISH_HEAD_BYTES
 }
 
-/// Returns the target queues of each message in a batch.
-pub(crate) fn publish_targets(payload: &[u8]) -> impl Iterator<Item = IdList<'_>> {
+/// Returns the meta, the target queues and the blob of each message in a batch.
+pub(crate) fn publishes(payload: &[u8]) -> impl Iterator<Item = (EntryMeta, IdList<'_>, &[u8])> {
     let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
-    commands.filter_map(|command| match command {
-        BatchCommand::Publish { targets, .. } => Some(targets),
+    commands.filter_map(move |command| match command {
+        BatchCommand::Publish {
+            meta,
+            targets,
+            blob_at,
+            blob_len,
+        } => Some((
+            meta,
+            targets,
+            &payload[blob_at as usize..][..blob_len as usize],
+        )),
         _ => None,
     })
+}
+
+/// Returns the target queues of each message in a batch.
+pub(crate) fn publish_targets(payload: &[u8]) -> impl Iterator<Item = IdList<'_>> {
+    publishes(payload).map(|(_, targets, _)| targets)
 }
 
 /// Returns the bytes of the messages in a batch, as `WriteBacklog` counts them.

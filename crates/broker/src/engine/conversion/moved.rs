@@ -10,7 +10,7 @@ use super::ANSWER_POLL_INTERVAL;
 use super::redirects::{HeldPublish, Stage, group_of};
 use super::stage::singly;
 use crate::engine::{Engine, complete};
-use crate::format::batch::{BatchCommand, BatchCommands};
+use crate::format::batch::publishes;
 use crate::log::completion::Completion;
 
 /// Answers another node that its message is not stored, because `source` is replaced. Returns false if the
@@ -38,21 +38,8 @@ impl Engine {
     ) -> Vec<Completion> {
         let mut completions = Vec::from_iter(completions.into_iter().flat_map(singly));
         let slots = completions.iter_mut().filter(|it| it.message_count() > 0);
-        let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
-        let publishes = commands.filter_map(|command| match command {
-            BatchCommand::Publish {
-                meta,
-                targets,
-                blob_at,
-                blob_len,
-            } => Some((
-                meta,
-                targets,
-                &payload[blob_at as usize..][..blob_len as usize],
-            )),
-            _ => None,
-        });
-        for (position, ((meta, targets, blob), slot)) in (0u32..).zip(publishes.zip(slots)) {
+        let messages = publishes(payload).zip(slots);
+        for (position, ((meta, targets, blob), slot)) in (0u32..).zip(messages) {
             let is_moved = |id: &QueueId| moved.binary_search(&(position, *id)).is_ok();
             let sources = Vec::from_iter(targets.iter().map(QueueId).filter(is_moved));
             if sources.is_empty() {

@@ -15,9 +15,7 @@ use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
 use crate::engine::route::Route;
 use crate::engine::{Engine, complete};
-use crate::format::batch::{
-    BatchCommand, BatchCommands, Blob, EntryMeta, NewMessage, publish_targets, put_blob,
-};
+use crate::format::batch::{Blob, EntryMeta, NewMessage, publish_targets, publishes, put_blob};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::log::{self, EncodedPublishes, PublishCommand};
 use crate::queue::admission::Gate;
@@ -133,22 +131,8 @@ impl Engine {
 
     #[cold]
     fn divert_batch(&self, run: &EncodedPublishes, completions: Vec<Completion>) {
-        let commands = BatchCommands::of(&run.batch)
-            .into_iter()
-            .flatten()
-            .flatten();
-        for (command, completion) in commands.zip(completions) {
-            let BatchCommand::Publish {
-                meta,
-                targets,
-                blob_at,
-                blob_len,
-            } = command
-            else {
-                unreachable!("a channel collects only publishes");
-            };
-            let blob = Blob::parse(&run.batch[blob_at as usize..][..blob_len as usize]);
-            let blob = blob.expect("the channel has just encoded it");
+        for ((meta, targets, blob), completion) in publishes(&run.batch).zip(completions) {
+            let blob = Blob::parse(blob).expect("the channel has just encoded it");
             let (queues, message) = (Vec::from_iter(targets.iter()), blob.as_new_message());
             self.divert(run.group, &queues, (&meta, &message), completion);
         }
