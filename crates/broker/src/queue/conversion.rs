@@ -7,10 +7,11 @@ use amqp::Properties;
 use broker_core::Timestamp;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{Consumer, ConsumerState, EntryId, EntryState, EntryView, Pause};
-use storage::{SegmentBuffer, StorageError, Tier};
+use storage::StorageError;
 
 use super::context::QueueContext;
 use super::observer::QueueEvent;
+use super::segments::scan_buffers::ScanBuffers;
 use super::{Queue, QueueState};
 use crate::base::clock;
 use crate::format::batch::{Blob, EntryMeta};
@@ -70,13 +71,6 @@ impl SourceMessage {
             requeue_state: RequeueState::MaybeDelivered,
         }))
     }
-}
-
-/// What follows the last messages that were read. A location means something else in each tier.
-#[derive(Default)]
-pub(crate) struct SourceBuffers {
-    durable: Option<SegmentBuffer>,
-    paged: Option<SegmentBuffer>,
 }
 
 /// Returns the state that a message of a source must have in its copy, if it has been delivered.
@@ -140,24 +134,11 @@ impl Queue {
         &self,
         context: &QueueContext,
         message: &SourceMessage,
-        ahead: &mut SourceBuffers,
+        ahead: &mut ScanBuffers,
     ) -> Option<Option<LoadedBlob>> {
-        let read = match message.content.segment_location() {
-            Some((tier, place)) => {
-                let buffer = match tier {
-                    Tier::Durable => &mut ahead.durable,
-                    Tier::Paged => &mut ahead.paged,
-                };
-                context.read_ahead(self.store(), tier, place, buffer)
-            }
-            None => context.load_blob(self.store(), &message.content),
-        };
-        // A compaction may have moved the message since it was listed.
-        read.map(Some).or_else(|| {
-            self.load_or_mark(context, |state| {
-                Some(state.machine.entry(message.id)?.content.into_owned())
-            })
-        })
+        let read = ahead.read(context, self, &message.content);
+        read.map(Some)
+            .or_else(|| self.load_entry(context, message.id))
     }
 
     /// Returns for each of these ascending ids how the message's copy must be corrected, if at all.

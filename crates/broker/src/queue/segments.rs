@@ -7,4 +7,5 @@ pub(super) mod preload_progress;
 pub(super) mod read_ahead;
 pub(crate) mod repair;
 pub(crate) mod repair_schedule;
+pub(crate) mod scan_buffers;
 pub(super) mod unreadable;

@@ -20,7 +20,8 @@ use crate::log::LOCAL_GROUP;
 use crate::log::completion::Completion;
 use crate::log::corrections::Correction;
 use crate::queue::Queue;
-use crate::queue::conversion::{SourceBuffers, SourceMessage};
+use crate::queue::conversion::SourceMessage;
+use crate::queue::segments::scan_buffers::ScanBuffers;
 use crate::session::node::Node;
 
 /// A window has up to this many messages, and ends with the one that reaches this many bytes.
@@ -143,7 +144,7 @@ impl<'a> Copier<'a> {
     fn stage(&self, window: Vec<SourceMessage>) -> Result<Vec<SourceMessage>, Setback> {
         let (engine, context) = (&self.node.engine, self.node.context());
         let route = Route::of(std::iter::once(self.copy.clone()));
-        let (mut staged, mut ahead) = (Vec::with_capacity(window.len()), SourceBuffers::default());
+        let (mut staged, mut ahead) = (Vec::with_capacity(window.len()), ScanBuffers::new(context));
         for listed in window {
             let Some(loaded) = self
                 .source
