@@ -1,7 +1,7 @@
 //! Starts, shows and cancels the conversions of classic queues to quorum queues.
 
 use broker_core::consequences::{Consent, ConversionPlan};
-use broker_core::metadata::{ConversionPhase, ConversionStep, MetadataChange, QueueId};
+use broker_core::metadata::{ConversionPhase, ConversionStep, Metadata, MetadataChange, QueueId};
 use broker_core::{QueueName, Refusal, VhostName};
 
 use crate::broker::Broker;
@@ -24,6 +24,25 @@ pub struct ConversionProgress {
     pub copied: Option<u64>,
 }
 
+/// A conversion without its counts, and its source and its copy if it runs.
+type Uncounted = (ConversionProgress, Option<[QueueId; 2]>);
+
+fn uncounted(metadata: &Metadata, source: QueueId) -> Option<Uncounted> {
+    let (conversion, record) = (
+        metadata.conversion_of(source)?,
+        metadata.queue_by_id(source)?,
+    );
+    let row = ConversionProgress {
+        vhost: record.vhost.clone(),
+        queue: record.name.clone(),
+        phase: conversion.phase,
+        failure: conversion.failure.clone(),
+        messages: None,
+        copied: None,
+    };
+    Some((row, conversion.copy_id().map(|copy| [source, copy])))
+}
+
 impl Broker {
     /// Previews a plan, and requests its conversions if `consent` covers their losses. Without a `consent`,
     /// this is a dry run. Each node then converts its queues in the background, a few at a time.
@@ -44,7 +63,24 @@ impl Broker {
     /// Returns the conversions of one vhost or of all, ordered by vhost and queue. One that is complete or
     /// cancelled is not listed.
     pub async fn conversions(&self, vhost: Option<&VhostName>) -> Vec<ConversionProgress> {
-        let mut rows = self.listed_conversions(vhost);
+        let rows = {
+            let metadata = self.metadata();
+            let all = metadata.conversions();
+            let rows = all.filter_map(|(source, _)| uncounted(&metadata, source));
+            Vec::from_iter(rows.filter(|(row, _)| vhost.is_none_or(|vhost| *vhost == row.vhost)))
+        };
+        let mut rows = self.count_conversions(rows).await;
+        rows.sort_by(|one, other| (&one.vhost, &one.queue).cmp(&(&other.vhost, &other.queue)));
+        rows
+    }
+
+    /// Returns the conversion of one queue, unless it is complete or cancelled.
+    pub async fn conversion_of(&self, queue: QueueId) -> Option<ConversionProgress> {
+        let row = uncounted(&self.metadata(), queue)?;
+        self.count_conversions(vec![row]).await.pop()
+    }
+
+    async fn count_conversions(&self, mut rows: Vec<Uncounted>) -> Vec<ConversionProgress> {
         let running = rows.iter().filter_map(|(_, queues)| *queues);
         let queues = Vec::from_iter(running.flatten());
         let counts = self.node().current_queue_counts(&queues).await;
@@ -57,34 +93,7 @@ impl Broker {
                 row.messages = messages;
             }
         }
-        let mut rows = Vec::from_iter(rows.into_iter().map(|(row, _)| row));
-        rows.sort_by(|one, other| (&one.vhost, &one.queue).cmp(&(&other.vhost, &other.queue)));
-        rows
-    }
-
-    /// Returns the conversions without their counts, and for each that runs its source and its copy.
-    fn listed_conversions(
-        &self,
-        vhost: Option<&VhostName>,
-    ) -> Vec<(ConversionProgress, Option<[QueueId; 2]>)> {
-        let metadata = self.metadata();
-        let mut rows = Vec::new();
-        for (source, conversion) in metadata.conversions() {
-            if let Some(record) = metadata.queue_by_id(source)
-                && vhost.is_none_or(|vhost| *vhost == record.vhost)
-            {
-                let row = ConversionProgress {
-                    vhost: record.vhost.clone(),
-                    queue: record.name.clone(),
-                    phase: conversion.phase,
-                    failure: conversion.failure.clone(),
-                    messages: None,
-                    copied: None,
-                };
-                rows.push((row, conversion.copy_id().map(|copy| [source, copy])));
-            }
-        }
-        rows
+        Vec::from_iter(rows.into_iter().map(|(row, _)| row))
     }
 
     /// Undoes the conversion of a queue, or forgets one that has failed.

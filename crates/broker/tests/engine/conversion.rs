@@ -247,8 +247,11 @@ async fn a_cancellation_or_a_disk_alarm_leaves_the_classic_queue_whole() {
         (progress[0].messages, progress[0].copied),
         (Some(4), Some(0))
     );
+    let source = id_of(&broker, "q");
+    assert_eq!(broker.conversion_of(source).await.as_slice(), progress);
     let copy = conversion(&broker).unwrap().copy_id().unwrap();
     broker.cancel_conversion(&vhost, &queue).await.unwrap();
+    assert_eq!(broker.conversion_of(source).await, None);
     assert_eq!(broker.queue_counts(copy), None);
     let again = broker.cancel_conversion(&vhost, &queue).await;
     assert_matches!(again, Err(Refusal::Conversion { .. }));

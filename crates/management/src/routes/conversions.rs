@@ -58,7 +58,9 @@ async fn list(
 ) -> Result<Json<Vec<Conversion>>> {
     let vhost = VhostName::new(vhost);
     caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
-    let all = progress(&api, &vhost).await;
+    // A conversion may just have been requested on another node.
+    api.broker().caught_up().await;
+    let all = api.broker().conversions(Some(&vhost)).await;
     Ok(Json(all.into_iter().map(conversion).collect()))
 }
 
@@ -68,10 +70,11 @@ async fn one(
     State(api): State<Api>,
 ) -> Result<Json<Conversion>> {
     let vhost = VhostName::new(vhost);
-    let all = progress(&api, &vhost).await;
+    api.broker().caught_up().await;
+    let source = find(&api, &caller, &vhost, &queue)?.id;
+    let found = api.broker().conversion_of(source).await;
     // The type is read last, so that a conversion which has just finished does not look cancelled.
     let record = find(&api, &caller, &vhost, &queue)?;
-    let found = all.into_iter().find(|found| found.queue == record.name);
     Ok(Json(match found {
         Some(found) if record.kind == QueueKind::Classic => conversion(found),
         _ => Conversion {
@@ -80,12 +83,6 @@ async fn one(
             ..Conversion::default()
         },
     }))
-}
-
-/// Includes the conversions that have just been requested on another node.
-async fn progress(api: &Api, vhost: &VhostName) -> Vec<ConversionProgress> {
-    api.broker().caught_up().await;
-    api.broker().conversions(Some(vhost)).await
 }
 
 fn conversion(found: ConversionProgress) -> Conversion {
