@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use broker_core::metadata::{GroupId, QueueId};
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
 use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
@@ -130,6 +131,8 @@ impl RedirectTable {
 pub(crate) struct Redirects {
     has_any: AtomicBool,
     pub(super) table: RwLock<RedirectTable>,
+    /// Notified when a stage has changed or a gate has opened. The metadata's own notification comes before that.
+    pub(crate) changed: Notify,
 }
 
 impl Redirects {
@@ -160,6 +163,8 @@ impl Redirects {
             });
         redirect.stage = stage;
         self.has_any.store(true, Ordering::Release);
+        drop(table);
+        self.changed.notify_waiters();
     }
 
     /// Returns the stage of a source, and the id of its copy.

@@ -322,6 +322,7 @@ impl Engine {
                     target.admission.set_gate(Gate::Open);
                     self.release_parked(&target);
                 }
+                self.redirects.changed.notify_waiters();
                 return;
             }
             drop(table);

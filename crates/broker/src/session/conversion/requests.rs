@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::Refusal;
-use tokio::time::{Instant, sleep};
+use tokio::task::yield_now;
+use tokio::time::timeout;
 
+use crate::base::wait::until;
 use crate::engine::conversion::redirects::Stage;
 use crate::queue::Queue;
 use crate::queue::admission::Gate;
@@ -14,7 +16,6 @@ use crate::session::node::Node;
 /// How long a request waits for a switch. One takes longer only if the home or the majority is lost, and the
 /// request then meets the same as without a conversion.
 const SWITCH_WAIT_MAX: Duration = Duration::from_secs(10);
-const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Node {
     /// Waits while a queue is about to be replaced. Returns the quorum queue that has replaced it, if any.
@@ -34,37 +35,40 @@ impl Node {
     }
 
     async fn wait_in_stages(&self, queue: &Queue, waits: fn(Stage) -> bool) -> Option<Arc<Queue>> {
-        let (end, redirects) = (Instant::now() + SWITCH_WAIT_MAX, &self.engine.redirects);
-        let must_wait = || {
+        let redirects = &self.engine.redirects;
+        let is_over = || {
             redirects
                 .stage_of(queue.id)
-                .is_some_and(|(stage, _)| waits(stage))
+                .is_none_or(|(stage, _)| !waits(stage))
         };
-        while must_wait() && Instant::now() < end {
-            sleep(SWITCH_POLL_INTERVAL).await;
-        }
+        let _ = timeout(SWITCH_WAIT_MAX, until(&redirects.changed, is_over)).await;
         self.engine.replacement_of(queue.id)
     }
 
     /// Waits until the publishes that only a conversion has parked for this queue are in flight. Those that
     /// wait for its capacity stay parked.
     pub(in crate::session) async fn await_ungated(&self, queue: &Arc<Queue>) {
-        let end = Instant::now() + SWITCH_WAIT_MAX;
-        while Instant::now() < end {
-            let replacement = self.engine.replacement_of(queue.id);
-            let target = replacement.as_ref().unwrap_or(queue);
-            if target.admission.is_unrestricted() {
-                return;
-            }
-            if target.admission.gate() != Gate::Closed {
+        let engine = &self.engine;
+        let restricted = || {
+            // This is read first, because a source has its replacement before it is removed.
+            let current = engine.context.queue(queue.id);
+            let target = engine.replacement_of(queue.id).or(current);
+            target.filter(|target| !target.admission.is_unrestricted())
+        };
+        let is_ungated =
+            || restricted().is_none_or(|target| target.admission.gate() != Gate::Closed);
+        let released = async {
+            until(&engine.redirects.changed, is_ungated).await;
+            while let Some(target) = restricted() {
                 // The thread that has opened the gate may not have begun with this.
-                self.engine.release_parked(target);
+                engine.release_parked(&target);
                 if !target.admission.is_releasing() {
                     return;
                 }
+                yield_now().await;
             }
-            sleep(SWITCH_POLL_INTERVAL).await;
-        }
+        };
+        let _ = timeout(SWITCH_WAIT_MAX, released).await;
     }
 
     /// Purges a queue. A copy may not follow a purge that ends during the seal, so that is repeated.
