@@ -1230,12 +1230,12 @@ mod tests {
         put(&mut each, 7, &MESSAGE);
         let first = put(&mut alike, 7, &MESSAGE);
         let mut blobs = Vec::new();
-        for (own, body) in [
+        for (other_properties, body) in [
             (None, &b""[..]),
             (Some(&[0, 0][..]), b"longer"),
             (None, b"x"),
         ] {
-            let properties = own.unwrap_or(MESSAGE.properties);
+            let properties = other_properties.unwrap_or(MESSAGE.properties);
             put(
                 &mut each,
                 7,
@@ -1245,7 +1245,7 @@ mod tests {
                     ..MESSAGE
                 },
             );
-            let len = first.append_similar(&mut alike, own, body);
+            let len = first.append_similar(&mut alike, other_properties, body);
             blobs.push(((alike.len() - len) as u32, len as u32));
         }
         assert_eq!(alike, each);

@@ -409,16 +409,16 @@ impl AdmissionState {
     /// Returns whether a published message fits in memory. If it exceeds the queue's own limit,
     /// records that and requests a page-out.
     fn has_memory(&mut self, context: &QueueContext, queue: &Queue, load: Load) -> bool {
-        let own = self
+        let is_within_limit = self
             .memory
             .admits(self.estimate.in_flight().memory_bytes, load.memory_bytes);
-        if !own {
+        if !is_within_limit {
             self.memory.is_full = true;
             if let Some(keep_bytes) = self.memory.page_out_for(load.memory_bytes) {
                 context.page_out(queue, keep_bytes);
             }
         }
-        let has = own
+        let has = is_within_limit
             && context.has_memory_for(
                 queue,
                 queue.admission.resident_bytes.load(Ordering::Relaxed),
@@ -1007,7 +1007,11 @@ impl AdmissionState {
         self.round_robin.remote.check_invariants();
         for line in self.wait_list.iter() {
             let mut found = Load::default();
-            for parked in line.parked.iter().filter(|own| !own.is_waiting_commit()) {
+            for parked in line
+                .parked
+                .iter()
+                .filter(|parked| !parked.is_waiting_commit())
+            {
                 found.add(parked.load());
             }
             // The channel also counts what it has parked for other queues.
