@@ -150,6 +150,8 @@ impl Engine {
         }
         self.remove_queue(source.id);
         self.activate_queue(&converted);
+        // Not earlier, because a new consumer must come behind those that were passed on.
+        self.redirects.changed.notify_waiters();
         match (source.driver, &context.runtime) {
             (QueueDriver::Remote(group), Some(runtime)) if !context.is_starting() => {
                 // The home answers what this node has sent it, and hands back what it has not stored.

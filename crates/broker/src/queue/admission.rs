@@ -143,7 +143,8 @@ pub(crate) struct AdmissionState {
     /// overfull.
     wait_list: WaitList<Arc<ChannelState>, ParkedPublish>,
     round_robin: RoundRobinState,
-    /// Whether the queue existed at this node's start, and no other node has reported its size since.
+    /// Whether the queue existed at this node's start or was converted, and no other node has reported its
+    /// size since.
     awaits_size: bool,
     /// Whether a memory pool is full and the queue exceeds its share of it.
     over_share: bool,
@@ -468,7 +469,7 @@ impl AdmissionControl {
         self.state.lock().is_some()
     }
 
-    /// Records that this node is starting, and so does not know the queue's size yet.
+    /// Records that this node does not know the queue's size yet, as after its start.
     pub(crate) fn mark_size_outdated(&self) {
         if let Some(state) = self.state.lock().as_mut() {
             state.awaits_size = true;

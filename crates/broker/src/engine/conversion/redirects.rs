@@ -131,7 +131,7 @@ impl RedirectTable {
 pub(crate) struct Redirects {
     has_any: AtomicBool,
     pub(super) table: RwLock<RedirectTable>,
-    /// Notified when a stage has changed or a gate has opened. The metadata's own notification comes before that.
+    /// Notified after a switch, and when a redirect holds nothing more. The metadata's notification comes earlier.
     pub(crate) changed: Notify,
 }
 
@@ -163,8 +163,6 @@ impl Redirects {
             });
         redirect.stage = stage;
         self.has_any.store(true, Ordering::Release);
-        drop(table);
-        self.changed.notify_waiters();
     }
 
     /// Returns the stage of a source, and the id of its copy.
