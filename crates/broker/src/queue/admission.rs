@@ -62,11 +62,12 @@ use crate::resources::memory::ENTRY_BYTES;
 use crate::stats::flow::count;
 use crate::stats::incidents::IncidentKind;
 
+pub(crate) use self::conversion::Gate;
 pub(crate) use self::round_robin::{LeaderState, ReleasedBatch};
 
 /// Flag: the queue has a capacity or a memory limit, or is under a disk limit that is near.
 const LIMITED: u8 = 1;
-/// Flag: a channel is held, memory or disk space is short, the home is absent, the queue is gated, or a
+/// Flag: a channel is held, memory or disk space is short, the home is absent, the gate is not open, or a
 /// change of fullness has yet to be reported.
 const BUSY: u8 = 2;
 
@@ -142,7 +143,8 @@ pub(crate) struct AdmissionState {
     /// overfull.
     wait_list: WaitList<Arc<ChannelState>, ParkedPublish>,
     round_robin: RoundRobinState,
-    /// Whether the queue existed at this node's start, and no other node has reported its size since.
+    /// Whether the queue existed at this node's start or was converted, and no other node has reported its
+    /// size since.
     awaits_size: bool,
     /// Whether a memory pool is full and the queue exceeds its share of it.
     over_share: bool,
@@ -170,8 +172,8 @@ pub(crate) struct AdmissionState {
     may_have_commit_parts: bool,
     /// The queue's readers. Set only while a commit may be waiting for admission.
     readers: Option<Readers>,
-    /// Whether a conversion keeps publishes parked (`conversion`).
-    is_gated: bool,
+    /// What a conversion does to publishes (`conversion`).
+    gate: Gate,
     releasing: bool,
     closed: bool,
 }
@@ -254,7 +256,7 @@ impl AdmissionState {
             message_ttl_ms: settings.message_ttl_ms,
             may_have_commit_parts: false,
             readers: None,
-            is_gated: false,
+            gate: Gate::Open,
             releasing: false,
             closed: false,
         }
@@ -408,16 +410,16 @@ impl AdmissionState {
     /// Returns whether a published message fits in memory. If it exceeds the queue's own limit,
     /// records that and requests a page-out.
     fn has_memory(&mut self, context: &QueueContext, queue: &Queue, load: Load) -> bool {
-        let own = self
+        let is_within_limit = self
             .memory
             .admits(self.estimate.in_flight().memory_bytes, load.memory_bytes);
-        if !own {
+        if !is_within_limit {
             self.memory.is_full = true;
             if let Some(keep_bytes) = self.memory.page_out_for(load.memory_bytes) {
                 context.page_out(queue, keep_bytes);
             }
         }
-        let has = own
+        let has = is_within_limit
             && context.has_memory_for(
                 queue,
                 queue.admission.resident_bytes.load(Ordering::Relaxed),
@@ -467,7 +469,7 @@ impl AdmissionControl {
         self.state.lock().is_some()
     }
 
-    /// Records that this node is starting, and so does not know the queue's size yet.
+    /// Records that this node does not know the queue's size yet, as after its start.
     pub(crate) fn mark_size_outdated(&self) {
         if let Some(state) = self.state.lock().as_mut() {
             state.awaits_size = true;
@@ -487,7 +489,7 @@ impl AdmissionControl {
             || state.dead_letter_block.is_some()
             || state.disk_hold.is_some()
             || state.absent_home.is_some()
-            || state.is_gated
+            || state.gate != Gate::Open
             || !state.wait_list.is_empty()
             || state.fullness.has_unreported_change();
         let flags = (u8::from(limited) * LIMITED) | (u8::from(busy) * BUSY);
@@ -517,7 +519,7 @@ impl AdmissionControl {
             return Admission::Admit;
         }
         // A source needs its gate only for the publishes that nobody would send again.
-        if state.is_gated && (publish.is_plain || queue.kind != QueueKind::Classic) {
+        if state.is_gated() && (publish.is_plain || queue.kind != QueueKind::Classic) {
             self.hold(context, queue, &mut state, channel);
             return Admission::Park;
         }
@@ -887,7 +889,7 @@ impl AdmissionControl {
     ) -> ReleasedBatch {
         let (now, mut released) = (clock::now(), ReleasedBatch::default());
         let mut state = self.state();
-        if state.releasing || state.closed || state.is_gated {
+        if state.releasing || state.closed || state.is_gated() {
             return released;
         }
         released.messages = state.take_commit_parts(context, queue, now);
@@ -968,7 +970,7 @@ impl AdmissionControl {
             context.page_out(queue, keep_bytes);
         }
         state.retries.is_check_due = true;
-        if state.is_gated && !state.needs_draining() {
+        if state.is_gated() && !state.needs_draining() {
             state.waited_for_disk_at = now;
         }
         let home_timeout = state.check_home(context, queue);
@@ -1006,7 +1008,11 @@ impl AdmissionState {
         self.round_robin.remote.check_invariants();
         for line in self.wait_list.iter() {
             let mut found = Load::default();
-            for parked in line.parked.iter().filter(|own| !own.is_waiting_commit()) {
+            for parked in line
+                .parked
+                .iter()
+                .filter(|parked| !parked.is_waiting_commit())
+            {
                 found.add(parked.load());
             }
             // The channel also counts what it has parked for other queues.

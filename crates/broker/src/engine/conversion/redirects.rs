@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use broker_core::metadata::{GroupId, QueueId};
 use parking_lot::RwLock;
+use tokio::sync::Notify;
 
+use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
 use crate::format::batch::EntryMeta;
 use crate::log::completion::Completion;
@@ -45,6 +47,8 @@ pub(super) struct HeldPublish {
     pub(super) completion: Completion,
     /// Its channel, if it has neither a confirm nor a transaction.
     pub(super) plain_publisher: Option<Arc<ChannelState>>,
+    /// Defers the acks that follow it. One that was handed back has been in flight, and so has none.
+    pub(super) barrier: Option<AckBarrier>,
 }
 
 /// The messages for one source that its home has handed back.
@@ -127,6 +131,8 @@ impl RedirectTable {
 pub(crate) struct Redirects {
     has_any: AtomicBool,
     pub(super) table: RwLock<RedirectTable>,
+    /// Notified after a switch, and when a redirect holds nothing more. The metadata's notification comes earlier.
+    pub(crate) changed: Notify,
 }
 
 impl Redirects {

@@ -11,14 +11,14 @@ use broker_core::metadata::{GroupId, QueueId};
 
 use super::moved::hand_back;
 use super::redirects::{HeldPublish, Stage, Target};
+use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::ChannelState;
 use crate::engine::route::Route;
 use crate::engine::{Engine, complete};
-use crate::format::batch::{
-    BatchCommand, BatchCommands, Blob, EntryMeta, NewMessage, publish_targets, put_blob,
-};
+use crate::format::batch::{Blob, EntryMeta, NewMessage, publish_targets, publishes, put_blob};
 use crate::log::completion::{Completion, PeerReceipt};
 use crate::log::{self, EncodedPublishes, PublishCommand};
+use crate::queue::admission::Gate;
 use crate::resources::write_backlog::SharedWindow;
 
 /// Makes one outcome of those of a message whose queues no longer share a group.
@@ -131,22 +131,8 @@ impl Engine {
 
     #[cold]
     fn divert_batch(&self, run: &EncodedPublishes, completions: Vec<Completion>) {
-        let commands = BatchCommands::of(&run.batch)
-            .into_iter()
-            .flatten()
-            .flatten();
-        for (command, completion) in commands.zip(completions) {
-            let BatchCommand::Publish {
-                meta,
-                targets,
-                blob_at,
-                blob_len,
-            } = command
-            else {
-                unreachable!("a channel collects only publishes");
-            };
-            let blob = Blob::parse(&run.batch[blob_at as usize..][..blob_len as usize]);
-            let blob = blob.expect("the channel has just encoded it");
+        for ((meta, targets, blob), completion) in publishes(&run.batch).zip(completions) {
+            let blob = Blob::parse(blob).expect("the channel has just encoded it");
             let (queues, message) = (Vec::from_iter(targets.iter()), blob.as_new_message());
             self.divert(run.group, &queues, (&meta, &message), completion);
         }
@@ -215,6 +201,16 @@ impl Engine {
         }
     }
 
+    /// Defers the later acks of a channel's connection, unless its message for this queue will not be held.
+    fn barrier_for(&self, channel: &ChannelState, queue: QueueId) -> Option<AckBarrier> {
+        if let Some((Stage::Switched(_), _)) = self.redirects.stage_of(queue) {
+            return None;
+        }
+        let queue = self.queue_or_replacement(queue);
+        let is_kept = queue.is_some_and(|queue| self.keeps_given_up(&queue));
+        Some(AckBarrier::raise(&channel.connection, is_kept))
+    }
+
     fn hold_or_stage(
         &self,
         routed: Target,
@@ -222,6 +218,10 @@ impl Engine {
         completion: Completion,
         plain_publisher: Option<Arc<ChannelState>>,
     ) {
+        // This takes other locks, and so comes before that of the table.
+        let barrier = plain_publisher
+            .as_ref()
+            .and_then(|channel| self.barrier_for(channel, routed.1));
         let mut table = self.redirects.table.write();
         let is_diverted = table.diverts(routed.1);
         let (group, queue) = match table.get_mut(routed.1).filter(|_| is_diverted) {
@@ -241,6 +241,7 @@ impl Engine {
                     blob,
                     completion,
                     plain_publisher,
+                    barrier,
                 });
             }
         };
@@ -316,10 +317,12 @@ impl Engine {
                 }
                 drop(table);
                 let target = self.context.queue(queue);
-                if let Some(target) = target.filter(|target| target.admission.is_gated()) {
-                    target.admission.set_gated(false);
+                if let Some(target) = target.filter(|target| target.admission.gate() != Gate::Open)
+                {
+                    target.admission.set_gate(Gate::Open);
                     self.release_parked(&target);
                 }
+                self.redirects.changed.notify_waiters();
                 return;
             }
             drop(table);
@@ -356,6 +359,8 @@ impl Engine {
                     publish.completion,
                 );
             }
+            // The acks behind it follow it into the log.
+            drop(publish.barrier);
             let backlog = &self.context.write_backlog;
             backlog.drain(window, publish.blob.len());
         }
