@@ -1,29 +1,22 @@
 //! Reads the content of a queue's messages for a scan.
-//!
-//! One checksum in a former journal file covers a whole record, which may hold thousands of messages.
-//! A scan therefore keeps what it has read and verified, and takes the following messages from there.
 
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::EntryId;
-use storage::{SegmentBuffer, Tier};
 
 use super::messages::QueuedMessage;
 use crate::broker::Broker;
 use crate::format::message_ref::LoadedBlob;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
-use crate::resources::buffers::BufferCharge;
+use crate::queue::segments::scan_buffers::ScanBuffers;
 
 /// Reads messages of one queue. It is fastest if they come in the order of their entry ids.
 pub struct MessageReader<'a> {
     context: &'a QueueContext,
     queue: Option<Arc<Queue>>,
-    /// Each tier has a buffer, because persistent and transient messages can alternate.
-    stored: Option<SegmentBuffer>,
-    paged: Option<SegmentBuffer>,
-    charge: BufferCharge,
+    buffers: ScanBuffers,
 }
 
 impl Broker {
@@ -34,9 +27,7 @@ impl Broker {
         MessageReader {
             context,
             queue: context.queue(queue),
-            stored: None,
-            paged: None,
-            charge: context.flow.memory.read_ahead.empty_charge(),
+            buffers: ScanBuffers::new(context),
         }
     }
 }
@@ -46,8 +37,6 @@ impl MessageReader<'_> {
     /// for the disk.
     pub fn load(&mut self, message: QueuedMessage) -> QueuedMessage {
         let loaded = self.read(EntryId(message.entry));
-        let buffers = self.stored.iter().chain(&self.paged);
-        self.charge.set(buffers.map(SegmentBuffer::bytes).sum());
         message.with_content(loaded)
     }
 
@@ -55,16 +44,7 @@ impl MessageReader<'_> {
         let (context, queue) = (self.context, self.queue.as_ref()?);
         let content =
             queue.with_state(|state| Some(state.machine.entry(id)?.content.into_owned()))??;
-        let Some((tier, place)) = content.segment_location() else {
-            return context.load_blob(queue.store(), &content);
-        };
-        let buffer = match tier {
-            Tier::Durable => &mut self.stored,
-            Tier::Paged => &mut self.paged,
-        };
-        // The second attempt follows a message that a compaction has moved, and reports damage.
-        context
-            .read_ahead(queue.store(), tier, place, buffer)
-            .or_else(|| queue.load_entry(context, id)?)
+        let read = self.buffers.read(context, queue, &content);
+        read.or_else(|| queue.load_entry(context, id)?)
     }
 }

@@ -20,7 +20,7 @@ use cluster::{
 use parking_lot::{Mutex, RwLock};
 
 use crate::base::clock;
-use crate::format::batch::{BatchCommand, BatchCommands, message_bytes, publish_targets};
+use crate::format::batch::{message_bytes, publish_targets};
 use crate::format::outcome::{LOST, split_moved};
 use crate::log::completion::Completion;
 use crate::log::remote_group_id;
@@ -80,7 +80,12 @@ struct RemoteBatch {
     completions: Vec<Completion>,
     /// False if it was proposed without a session, or behind such a batch.
     is_sent: bool,
+    /// The response, while it waits for those of earlier batches.
+    response: Option<Response>,
 }
+
+/// The outcomes of a batch, and the messages that it hands back, as `split_moved` returns them.
+type Response = (Vec<u32>, Vec<(u32, QueueId)>);
 
 impl RemoteGroup {
     pub(crate) fn new(batch_sender: Weak<BatchSender>, to: NodeId) -> Self {
@@ -133,6 +138,7 @@ impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
                 payload,
                 completions: contexts,
                 is_sent,
+                response: None,
             },
         );
         Ok(number)
@@ -175,11 +181,32 @@ impl ReplicaGroup<Completion> for Arc<RemoteGroup> {
 impl BatchSender {
     /// Handles another node's response to a forwarded batch.
     pub(in crate::replication) fn on_publish_result(&self, number: u64, refused: &[u32]) {
-        let (answer, moved) = split_moved(refused);
+        let response = split_moved(refused);
         let mut waiting = self.waiting.lock();
-        let Some(mut sent) = waiting.remove(&number) else {
+        let Some(sent) = waiting.get_mut(&number) else {
             return;
         };
+        sent.response = Some(response);
+        let node = sent.group.to;
+        drop(waiting);
+        while self.complete_next(node) {}
+    }
+
+    /// Completes a batch that `node` has answered. Returns false if none is due.
+    ///
+    /// Responses come in any order. One that hands messages back waits for the earlier batches, because those
+    /// may still be given up, and their messages would then be sent again behind these.
+    fn complete_next(&self, node: NodeId) -> bool {
+        let mut waiting = self.waiting.lock();
+        let batches = waiting.iter().filter(|(_, batch)| batch.group.to == node);
+        let due = batches.enumerate().find_map(|(earlier, (number, batch))| {
+            let (_, moved) = batch.response.as_ref()?;
+            (earlier == 0 || moved.is_empty()).then_some(*number)
+        });
+        let Some((number, mut sent)) = due.and_then(|number| waiting.remove_entry(&number)) else {
+            return false;
+        };
+        let (answer, moved) = sent.response.take().unwrap_or_default();
         if moved.is_empty() {
             drop(waiting);
         } else {
@@ -197,6 +224,7 @@ impl BatchSender {
             answer,
         });
         sent.group.on_batch_completed();
+        true
     }
 
     /// Gives up the pending batches that were sent to `node`, because no response will arrive.
@@ -206,6 +234,7 @@ impl BatchSender {
         self.give_up_batches(has_restarted, |number, batch| {
             batch.group.to == node && (number < end || !batch.is_sent)
         });
+        while self.complete_next(node) {}
     }
 
     /// Returns whether a pending batch has a message for this queue.
@@ -262,11 +291,7 @@ impl BatchSender {
         on_remote_batch_completed(&self.local.engine, payload);
         let is_gone =
             has_restarted || self.epochs.is_refusing(node) || self.local.epoch_of(node).has_ended;
-        let commands = BatchCommands::of(payload).into_iter().flatten().flatten();
-        let publishes = commands.filter_map(|command| match command {
-            BatchCommand::Publish { targets, .. } => Some(targets),
-            _ => None,
-        });
+        let publishes = publish_targets(payload);
         let are_plain = completions.iter().flat_map(|completion| {
             std::iter::repeat_n(
                 completion.plain_publisher().is_some(),
