@@ -2,6 +2,8 @@
 //!
 //! One checksum in a former journal file covers a whole record, which may hold thousands of messages.
 //! A scan therefore keeps what it has read and verified, and takes the following messages from there.
+//! It finds them by the place in their listing, because a lookup in a deep queue decodes a whole chunk
+//! of its index, which costs more than the read.
 
 use std::sync::Arc;
 
@@ -20,10 +22,24 @@ use crate::resources::buffers::BufferCharge;
 pub struct MessageReader<'a> {
     context: &'a QueueContext,
     queue: Option<Arc<Queue>>,
-    /// Each tier has a buffer, because persistent and transient messages can alternate.
+    buffers: Buffers,
+    charge: BufferCharge,
+}
+
+/// Each tier has a buffer, because persistent and transient messages can alternate.
+#[derive(Default)]
+struct Buffers {
     stored: Option<SegmentBuffer>,
     paged: Option<SegmentBuffer>,
-    charge: BufferCharge,
+}
+
+impl Buffers {
+    fn of(&mut self, tier: Tier) -> &mut Option<SegmentBuffer> {
+        match tier {
+            Tier::Durable => &mut self.stored,
+            Tier::Paged => &mut self.paged,
+        }
+    }
 }
 
 impl Broker {
@@ -34,19 +50,24 @@ impl Broker {
         MessageReader {
             context,
             queue: context.queue(queue),
-            stored: None,
-            paged: None,
+            buffers: Buffers::default(),
             charge: context.flow.memory.read_ahead.empty_charge(),
         }
     }
 }
 
 impl MessageReader<'_> {
-    /// Adds the content to a listed message, unless it has left the queue or is unreadable. May wait
-    /// for the disk.
+    /// Adds the content to a listed message. It may be missing if the message has left the queue or is
+    /// unreadable. May wait for the disk.
     pub fn load(&mut self, message: QueuedMessage) -> QueuedMessage {
+        if let Some((tier, place)) = &message.place
+            && let Some(buffer) = self.buffers.of(*tier)
+            && let Some(bytes) = buffer.get(place)
+        {
+            return message.with_content(Some(LoadedBlob::read(bytes)));
+        }
         let loaded = self.read(EntryId(message.entry));
-        let buffers = self.stored.iter().chain(&self.paged);
+        let buffers = self.buffers.stored.iter().chain(&self.buffers.paged);
         self.charge.set(buffers.map(SegmentBuffer::bytes).sum());
         message.with_content(loaded)
     }
@@ -58,13 +79,9 @@ impl MessageReader<'_> {
         let Some((tier, place)) = content.segment_location() else {
             return context.load_blob(queue.store(), &content);
         };
-        let buffer = match tier {
-            Tier::Durable => &mut self.stored,
-            Tier::Paged => &mut self.paged,
-        };
         // The second attempt follows a message that a compaction has moved, and reports damage.
         context
-            .read_ahead(queue.store(), tier, place, buffer)
+            .read_ahead(queue.store(), tier, place, self.buffers.of(tier))
             .or_else(|| queue.load_entry(context, id)?)
     }
 }

@@ -6,6 +6,7 @@ use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState, EntryView, GroupCounts};
+use storage::{Location, Tier};
 
 use super::client::ChannelView;
 use crate::broker::Broker;
@@ -75,6 +76,8 @@ pub struct QueuedMessage {
     pub delivery_count: u32,
     /// The total number of requeues.
     pub acquired_count: u32,
+    /// Where the content was on disk when the message was listed.
+    pub(super) place: Option<(Tier, Location)>,
     loaded: Option<LoadedBlob>,
     /// The properties to show, if they differ from the stored ones.
     properties: Option<Vec<u8>>,
@@ -311,6 +314,7 @@ fn queued_message(
     entry: &EntryView<'_, MessageRef>,
 ) -> QueuedMessage {
     let expires_at = entry.expires_at.filter(|_| !state.machine.ignores_expiry());
+    let place = entry.content.segment_location();
     QueuedMessage {
         entry: entry.id.0,
         state: state_of(engine, state, entry),
@@ -320,6 +324,7 @@ fn queued_message(
         expires_at_ms: expires_at.map(|at| at.0),
         delivery_count: entry.delivery_count,
         acquired_count: entry.acquired_count,
+        place: place.map(|(tier, place)| (tier, *place)),
         loaded: None,
         properties: None,
     }
