@@ -28,6 +28,21 @@ impl SparseIndex {
         self.0.get(passed.checked_sub(1)?).copied()
     }
 
+    /// Returns where a read that needs the byte at `needed` can stop instead of at `end`, without
+    /// losing a whole record.
+    ///
+    /// No record begins between [`DISTANCE_BYTES`] after an entry and the next entry. The bytes there
+    /// belong to one record, which a read that ends among them cannot verify.
+    pub(crate) fn useful_end(&self, needed: u32, end: u64) -> u64 {
+        let passed = self.0.partition_point(|start| u64::from(*start) <= end);
+        match self.0.split_at(passed) {
+            ([.., last], [_, ..]) if *last > needed => {
+                end.min(u64::from(*last) + u64::from(DISTANCE_BYTES))
+            }
+            _ => end,
+        }
+    }
+
     pub(crate) fn offsets(&self) -> &[u32] {
         &self.0
     }
@@ -55,6 +70,28 @@ mod tests {
             let start = sparse_index.floor(offset).expect("the first record is one");
             assert!(start <= offset && (start - 40).is_multiple_of(48));
             assert!(offset - start < DISTANCE_BYTES + 48 || offset > 1_000_000);
+        }
+    }
+
+    #[test]
+    fn a_read_stops_early_only_within_a_large_record_that_it_does_not_need() {
+        let distance = u64::from(DISTANCE_BYTES);
+        let large = SparseIndex::from_iter([40, 100_000, 200_000, 300_000]);
+        for (needed, end, expected) in [
+            (90, 260_000, 200_000 + distance),
+            (90, 200_100, 200_100),
+            (200_050, 260_000, 260_000),
+            // The last record may end before the read does.
+            (90, 400_000, 400_000),
+        ] {
+            assert_eq!(large.useful_end(needed, end), expected, "{needed} {end}");
+        }
+        let mut small = SparseIndex::default();
+        (40..200_000)
+            .step_by(48)
+            .for_each(|start| small.add_record(start));
+        for end in (100..250_000).step_by(7) {
+            assert!(end - small.useful_end(90, end) < 48, "{end}");
         }
     }
 }

@@ -150,7 +150,9 @@ impl SegmentStore {
         let start = start.unwrap_or(first.offset);
         let item_start = (first.offset - start) as usize;
         let len = item_start + bytes_max.max(first.len as usize);
-        let mut bytes = segment.read(start.into(), len as u64)?;
+        let end = u64::from(start) + len as u64;
+        let end = records.sparse_index.useful_end(first.offset, end);
+        let mut bytes = segment.read(start.into(), end - u64::from(start))?;
         let mut found = RecordRanges::scan(&bytes, records.file);
         if let Some(cut) = found.truncated.take_if(|cut| cut.contains(&item_start)) {
             segment.extend_read(start.into(), cut.end as u64, &mut bytes)?;
