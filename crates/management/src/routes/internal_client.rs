@@ -20,6 +20,10 @@ use crate::error::{ApiError, Result};
 /// The longest wait for a publisher confirm. A full queue may block its publishers.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A move lets other tasks run after this many messages. Its thread may be the one that polls all
+/// sockets.
+const MOVES_PER_TURN: usize = 32;
+
 const CHANNEL: u16 = 1;
 const FRAME_BYTES_MAX: u32 = 131_072;
 
@@ -203,6 +207,10 @@ impl InternalClient {
             let publish = mandatory_publish(exchange, key, &copy.properties, &copy.body);
             self.channel.fetch_publish_permissions(publish).await;
             moves.push(self.begin_move(queue, *entry, copy));
+            if moves.len().is_multiple_of(MOVES_PER_TURN) {
+                self.channel.end_turn();
+                tokio::task::yield_now().await;
+            }
         }
         self.channel.end_turn();
         let in_time = self.wait_for_confirms().await;
