@@ -14,6 +14,7 @@ pub(crate) mod divergence_file;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 pub(crate) mod ids;
+pub(crate) mod in_place;
 pub(crate) mod journal_index;
 pub(crate) mod logged_rules;
 pub(crate) mod message_ref;

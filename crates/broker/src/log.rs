@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use broker_core::metadata::{GROUPS_MAX, GroupId, QueueId};
 use broker_core::queue::{EntryId, KeyDecisions};
-use cluster::{BATCH_LARGE_BYTES, GroupStatus, NodeId, Staging, StagingGuard};
+use cluster::{BATCH_BYTES, BATCH_LARGE_BYTES, GroupStatus, NodeId, Staging, StagingGuard};
 use dashmap::DashMap;
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
@@ -348,7 +348,7 @@ impl GroupLogs {
     }
 
     /// Stages the publishes that a channel has collected. If they need a disk write anyway, the
-    /// buffered commands are added to the same batch.
+    /// buffered commands are added to the same batch, unless that is full.
     pub(crate) fn publish_batch(
         &self,
         backlog: &WriteBacklog,
@@ -369,7 +369,8 @@ impl GroupLogs {
                     .write_holds
                     .charge(backlog, run.blob_bytes);
             }
-            let mut settles = run.logged.then(|| group.buffer.lock());
+            let carries_commands = run.logged && run.batch.len() < BATCH_BYTES;
+            let mut settles = carries_commands.then(|| group.buffer.lock());
             let mut staged = group.staging.begin();
             staged.prepare_for(run.batch.len());
             let mut barriers = Vec::new();

@@ -270,29 +270,19 @@ impl FrameHandler {
             };
             return Err(refused_publish(refusal));
         }
-        self.publish_to_channel(
-            number,
-            Publish {
-                exchange: &content.method.exchange,
-                routing_key: &content.method.routing_key,
-                mandatory: content.method.mandatory,
-                immediate: content.method.immediate,
-                properties: &content.properties,
-                body: &content.body,
-            },
-        )
-    }
-
-    fn publish_to_channel(
-        &mut self,
-        number: u16,
-        publish: Publish<'_>,
-    ) -> Result<FrameOutcome<'static>, FrameFailure> {
+        let head = Publish {
+            exchange: &content.method.exchange,
+            routing_key: &content.method.routing_key,
+            mandatory: content.method.mandatory,
+            immediate: content.method.immediate,
+            properties: &content.properties,
+            body: &[],
+        };
         self.publishes += 1;
         let Some(open) = self.channels.touch(number) else {
             return Ok(DONE);
         };
-        match open.channel.publish(publish) {
+        match open.channel.publish_owned(head, content.body) {
             Ok(()) => Ok(DONE),
             Err(refusal) => pending_or_refused(&open.channel, refusal, 0),
         }

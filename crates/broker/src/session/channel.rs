@@ -22,6 +22,7 @@ mod publish_batch;
 mod publish_blocked;
 mod publish_cache;
 mod publish_counts;
+mod publish_owned;
 mod publish_parts;
 mod reserve;
 mod settle;

@@ -189,6 +189,33 @@ async fn publishing_to_a_missing_exchange_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_owned_body_keeps_its_place_and_its_bytes_in_every_kind_of_queue() {
+    let large = "0123456789".repeat(200_000);
+    for (is_durable, arguments) in [(true, &quorum()[..]), (true, &[][..]), (false, &[][..])] {
+        let (_dir, _broker, mut client) = start_with_client().await;
+        client.declare("q", is_durable, arguments).await;
+        client.channel.confirm_select().unwrap();
+        let head = broker::Publish {
+            exchange: "",
+            routing_key: b"q",
+            mandatory: true,
+            immediate: false,
+            properties: &[0x10, 0, 2],
+            body: &[],
+        };
+        client.publish("", "q", "before");
+        let body = large.clone().into_bytes();
+        client.channel.publish_owned(head, body).unwrap();
+        client.publish("", "q", "after");
+        client.channel.end_turn();
+        client.confirmed(3).await;
+        let bodies = client.drain("q").await;
+        let lengths = Vec::from_iter(bodies.iter().map(String::len));
+        assert!(bodies == ["before", large.as_str(), "after"], "{lengths:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remembered_message_shows_no_blind_copies_either() {
     let (_dir, _broker, mut client) = start_with_client().await;
     client

@@ -20,6 +20,7 @@ use super::Channel;
 use super::prepare::PreparedPublish;
 use super::publish_cache::PublishCache;
 use super::publish_counts::Unroutable;
+use super::publish_owned::Unstaged;
 use crate::client::channel_state::plain_publishes::routed_while_cut_off;
 use crate::client::trace::TraceCopy;
 use crate::engine::route::stage_replies;
@@ -266,11 +267,25 @@ impl Channel {
         prepared: &PreparedPublish,
         receipt: Option<&Arc<CommitReceipt>>,
     ) {
+        self.send_or_hand_back(publish, prepared, receipt, false);
+    }
+
+    /// Like [`Channel::send`]. With `hands_back`, a message that only has to be staged with one group
+    /// is left to the caller.
+    #[inline(always)]
+    pub(super) fn send_or_hand_back(
+        &mut self,
+        publish: &Publish<'_>,
+        prepared: &PreparedPublish,
+        receipt: Option<&Arc<CommitReceipt>>,
+        hands_back: bool,
+    ) -> Option<Unstaged> {
         self.flush_batch();
         let message = prepared.message(publish);
         if prepared.route_may_be_stale {
             if self.mode != ChannelMode::Plain {
-                return self.reject_stale_route(receipt);
+                self.reject_stale_route(receipt);
+                return None;
             }
             // The queues that this node knows still get it, but `close-ok` would confirm it.
             let (publishes, number) = (&self.state.plain_publishes, self.state.number);
@@ -296,7 +311,9 @@ impl Channel {
         }
         if !route.skips_admission(&self.node.engine, message.body.len()) {
             if !route.is_empty() {
-                return self.send_with_admission(publish, prepared, &message, forwarded, receipt);
+                return self.send_with_admission(
+                    publish, prepared, &message, forwarded, receipt, hands_back,
+                );
             }
             // rabbitmq: an alarm blocks every publisher, wherever its message goes.
             self.node
@@ -314,13 +331,16 @@ impl Channel {
             if returned {
                 self.send_due_confirms();
             }
-            return;
+            return None;
         }
         let meta = prepared.meta(self.turn_time());
         self.state.connection.submit(u64::from(outcome_count));
         let channel = &self.state;
         let completion = || Completion::publish(channel, number, receipt);
         stage_replies(&self.node.engine, forwarded, &meta, completion);
+        if hands_back && let Some(unstaged) = Unstaged::of(route, meta, completion) {
+            return Some(unstaged);
+        }
         route.send(
             &self.node.engine,
             &meta,
@@ -329,6 +349,7 @@ impl Channel {
             completion,
         );
         self.flush_transient_if_full();
+        None
     }
 
     /// Rejects a publish whose route may be stale. The message may be meant for a queue that this

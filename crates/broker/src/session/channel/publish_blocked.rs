@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::Channel;
 use super::prepare::PreparedPublish;
 use super::publish::Publish;
+use super::publish_owned::Unstaged;
 use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_block::held_too_long;
 use crate::client::outbox::Outgoing;
@@ -26,7 +27,8 @@ use crate::stats::flow::count;
 
 impl Channel {
     /// Sends a publish through the admission control of each target queue and delay store. The
-    /// message is enqueued, parked or refused separately for each of them.
+    /// message is enqueued, parked or refused separately for each of them. See
+    /// [`Channel::send_or_hand_back`] for `hands_back` and the result.
     #[cold]
     pub(super) fn send_with_admission(
         &mut self,
@@ -35,7 +37,8 @@ impl Channel {
         message: &NewMessage<'_>,
         forwarded: &[ForwardedReply<'_>],
         receipt: Option<&Arc<CommitReceipt>>,
-    ) {
+        hands_back: bool,
+    ) -> Option<Unstaged> {
         let meta = prepared.meta(self.turn_time());
         let (node, channel) = (&self.node, &self.state);
         node.context().flow.block_if_alarmed(&channel.connection);
@@ -76,6 +79,12 @@ impl Channel {
         }
         if !route.is_empty() {
             channel.connection.submit(u64::from(route.outcome_count()));
+            if hands_back
+                && closed.is_empty()
+                && let Some(unstaged) = Unstaged::of(&route, meta, completion)
+            {
+                return Some(unstaged);
+            }
             route.send(
                 &node.engine,
                 &meta,
@@ -85,7 +94,8 @@ impl Channel {
             );
         }
         if closed.is_empty() {
-            return self.flush_transient_if_full();
+            self.flush_transient_if_full();
+            return None;
         }
         // Flush first, so that earlier messages for the same queues stay ahead of the parked one.
         self.transient.flush(&node.engine);
@@ -154,6 +164,7 @@ impl Channel {
                 Some(parked) => node.engine.complete_for_deleted_queue(&queue, vec![parked]),
             }
         }
+        None
     }
 
     /// Returns whether a message with a confirm may be refused for lack of space. That is only so if
