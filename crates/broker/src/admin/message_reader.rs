@@ -33,9 +33,14 @@ impl Broker {
 }
 
 impl MessageReader<'_> {
-    /// Adds the content to a listed message, unless it has left the queue or is unreadable. May wait
-    /// for the disk.
+    /// Adds the content to a listed message. It may be missing if the message has left the queue or is
+    /// unreadable. May wait for the disk.
     pub fn load(&mut self, message: QueuedMessage) -> QueuedMessage {
+        // A lookup in a deep queue decodes a whole chunk of its index, which costs more than the read.
+        let place = message.place.as_ref();
+        if let Some(buffered) = place.and_then(|(tier, place)| self.buffers.get(*tier, place)) {
+            return message.with_content(Some(buffered));
+        }
         let loaded = self.read(EntryId(message.entry));
         message.with_content(loaded)
     }
