@@ -8,10 +8,11 @@ use broker::admin::DroppedMessages;
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::queue::{MessageBalance, RemovalReason};
 
+use crate::checks::ClassicHome;
 use crate::environment::scheduler::current_node;
 use crate::history::{self, Check};
 use crate::plan::{FaultKind, Plan};
-use crate::queues::is_giving_way;
+use crate::queues::{Queue, is_giving_way};
 
 /// The counts end with a node's process or its leadership, so they are also read during faults.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,6 +53,7 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
             !is_giving_way(own.name.as_str() == DEFAULT_DEAD_LETTER_QUEUE, own.reason)
         });
     }
+    drops.retain(|dropped| !is_lost_to_damage(dropped));
     for (check, text) in judge(&balances, &drops) {
         history::violation(check, format!("on node {}, {text}", current_node()));
     }
@@ -63,6 +65,12 @@ fn is_given_up(reason: RemovalReason) -> bool {
         reason,
         RemovalReason::DroppedWhileBlocked | RemovalReason::QueueUnreachable
     )
+}
+
+/// Returns whether the messages were damaged while their queue had no replica.
+fn is_lost_to_damage(dropped: &DroppedMessages) -> bool {
+    (dropped.name.as_str(), dropped.reason) == (Queue::Converted.name(), RemovalReason::Unreadable)
+        && history::read(|records| ClassicHome::of(records, Queue::Converted).is_damaged)
 }
 
 fn may_lack_space(plan: &Plan) -> bool {

@@ -3,6 +3,7 @@
 
 mod alarms;
 mod availability;
+mod classic_home;
 mod conservation;
 mod dead_letters;
 mod deliveries;
@@ -24,13 +25,12 @@ mod timeline;
 mod wait_counts;
 mod work_queues;
 
-use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub(crate) use self::availability::{FAILOVER_TIME, stalls};
+pub(crate) use self::classic_home::ClassicHome;
 use self::timeline::{Entry, MessageCopy, Timeline};
-use crate::history::{Check, ConnectionId, CopyStep, Event, Incarnation, MessageId, Record};
+use crate::history::{Check, ConnectionId, Event, Incarnation, MessageId, Record};
 use crate::pipeline::Pipeline;
 use crate::plan::Plan;
 use crate::queues::Queue;
@@ -125,38 +125,6 @@ pub(crate) fn has_pending_plain(records: &[Record], setup: Setup<'_>) -> bool {
     plain::has_pending(&Timeline::of(records, setup.group_size), setup.pipeline)
 }
 
-/// Leaves out the messages that [`Queue::Classic`] had got before its node lost files. "Its classic queues
-/// are as they were in the copy" (`docs/reference/recovery.md`). Later messages are judged as usual.
-fn without_forgotten_classic(records: &[Record]) -> Cow<'_, [Record]> {
-    let (mut home, mut arrived, mut forgotten) = (None, BTreeSet::new(), BTreeSet::new());
-    for record in records {
-        match record.event {
-            Event::Copy {
-                node,
-                queue,
-                message,
-                step: CopyStep::Arrived,
-                ..
-            } if queue.queue == Queue::Classic => {
-                home = Some(node);
-                arrived.insert(message);
-            }
-            Event::FilesLost(node) if home == Some(node) => forgotten.append(&mut arrived),
-            _ => {}
-        }
-    }
-    let is_kept = |record: &&Record| match &record.event {
-        Event::Message { message, .. } | Event::Copy { message, .. } => {
-            !forgotten.contains(message)
-        }
-        _ => true,
-    };
-    if forgotten.is_empty() {
-        return records.into();
-    }
-    records.iter().filter(is_kept).cloned().collect()
-}
-
 /// Applies all rules. `is_drained` says whether consumers have emptied all queues.
 pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> Verdict {
     let mut violations = Vec::new();
@@ -167,7 +135,6 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
     }
     let end = records.iter().position(|own| own.event == Event::Drained);
     let records = &records[..end.unwrap_or(records.len())];
-    let records = &*without_forgotten_classic(records);
     let timeline = Timeline::of(records, setup.group_size);
     if let Some(pipeline) = setup.pipeline {
         conservation::check(&timeline, pipeline, is_drained, &mut violations);

@@ -135,7 +135,13 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
         roles.extend(consumer_roles(queue));
         roles.extend(queue.is_redeclared().then_some(Role::Purger(queue)));
         roles.extend((queue == Queue::Routed).then_some(Role::Topology));
-        roles.extend((queue == Queue::Converted).then_some(Role::Converter));
+        if queue == Queue::Converted {
+            roles.extend([
+                Role::PlainPublisher(queue),
+                Role::Committer(queue),
+                Role::Converter,
+            ]);
+        }
         roles.extend((queue == Queue::Scheduled).then_some(Role::Discarder));
     }
     roles.extend(plan.pipeline.iter().flat_map(pipeline_roles));
@@ -147,7 +153,7 @@ pub(crate) fn roles(plan: &Plan) -> Vec<Role> {
 /// Returns the clients that take the messages of a queue outside the pipeline.
 pub(crate) fn consumer_roles(queue: Queue) -> impl Iterator<Item = Role> {
     let healthy = (0..queue.consumers()).map(move |number| match (queue, number) {
-        (Queue::Work, 1) | (Queue::Fetched, _) => Role::Poller(queue),
+        (Queue::Work | Queue::Converted, 1) | (Queue::Fetched, _) => Role::Poller(queue),
         _ => Role::Consumer(queue),
     });
     let broken = queue
@@ -211,8 +217,6 @@ struct WorkloadState {
     /// Whether the publishers send as much as their nodes read.
     is_flooding: bool,
     is_pipeline_drained: bool,
-    /// Whether the director waits for the switch of [`Queue::Converted`].
-    is_conversion_demanded: bool,
     /// Whether the administrator has undone its last action.
     is_administrator_done: bool,
     /// The number of faults that keep the consumers of the last stage away.
@@ -275,11 +279,6 @@ impl Workload {
             self.state
                 .with(|state| state.jobs.is_in_outage = is_in_outage);
         }
-    }
-
-    /// Makes the operator request the conversion in every turn, and cancel it no more.
-    pub(crate) fn demand_conversion(&self) {
-        self.state.with(|state| state.is_conversion_demanded = true);
     }
 
     pub(crate) fn set_probing(&self, is_probing: bool) {

@@ -18,7 +18,7 @@ pub(crate) use self::stream_contents::StreamContents;
 use crate::clients::{self, Role, Workload};
 use crate::environment::network::SimulatedNetwork;
 use crate::environment::scheduler::{self, now};
-use crate::history::Place;
+use crate::history::{self, Event, Place};
 use crate::node::{Node, Task};
 use crate::pipeline::{Pipeline, REMOTE_NODE, Site};
 use crate::plan::{Machine, Plan, REMOTE, Target};
@@ -149,6 +149,7 @@ impl Cluster {
 
     fn supervise(&mut self) {
         if let Some(forgotten) = self.operator.tick(&self.nodes) {
+            history::record(Event::Forgotten(forgotten));
             self.replace_node(forgotten);
         }
         let mut members = self.numbers();

@@ -12,12 +12,12 @@ use tracing::field::Field;
 use tracing_subscriber::layer::{Context, Layer};
 
 use crate::environment::shared::Shared;
-use crate::history::{Event, Record};
+use crate::history::{Event, QueueStep, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan, Scenario};
 use crate::queues::{
-    Cause, Counting, Failure, JOB_QUEUES, KEYED_QUEUES, Obstacle, Order, REMOVAL_QUEUES, Trouble,
-    WORK_QUEUES,
+    Cause, Counting, Failure, JOB_QUEUES, KEYED_QUEUES, Obstacle, Order, Queue, REMOVAL_QUEUES,
+    Trouble, WORK_QUEUES,
 };
 
 /// The rare branches, each with a part of the message that the broker logs there.
@@ -123,6 +123,7 @@ fn names<T: ValueEnum + 'static>(subject: &'static str) -> impl Iterator<Item = 
 /// Returns everything that a run can reach.
 pub(crate) fn all() -> BTreeSet<String> {
     let mut all = BTreeSet::from_iter(names::<FaultKind>("fault"));
+    all.extend(names::<FaultKind>("conversion-with-fault"));
     all.extend(names::<Load>("load").chain(names::<Finale>("finale")));
     all.extend(names::<Hop>("hop").chain(names::<Setting>("setting")));
     all.extend(names::<Site>("site").chain(names::<StageKind>("stage")));
@@ -135,7 +136,8 @@ pub(crate) fn all() -> BTreeSet<String> {
         .iter()
         .chain(&REMOVAL_QUEUES)
         .chain(&KEYED_QUEUES)
-        .chain(&JOB_QUEUES);
+        .chain(&JOB_QUEUES)
+        .chain(&[Queue::ConvertedJobs]);
     all.extend(queues.map(|queue| format!("queue:{}", queue.name())));
     all.extend(NODE_COUNTS.map(|count| format!("nodes:{count}")));
     all.extend(GROUP_SIZES.map(|size| format!("group-size:{size}")));
@@ -183,8 +185,20 @@ pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
             reached.extend(stage.settings.iter().map(|own| name("setting", own)));
         }
     }
+    let mut has_fault = false;
     for record in records {
         match &record.event {
+            Event::FaultBegan { .. } => has_fault = true,
+            Event::Recovered => has_fault = false,
+            // The observer reports each new copy as a creation of the source.
+            Event::Queue {
+                queue,
+                step: QueueStep::Created | QueueStep::Converted,
+                ..
+            } if has_fault && queue.queue == Queue::Converted => {
+                let kinds = plan.fault_kinds.iter();
+                reached.extend(kinds.map(|kind| name("conversion-with-fault", kind)));
+            }
             Event::ActionBegan(action) => reached.extend([name("action", action)]),
             Event::GivenUp { reason, .. } => reached.extend([given_up(*reason)]),
             Event::Removed(counts) => {

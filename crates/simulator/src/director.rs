@@ -20,16 +20,18 @@ use std::time::Duration;
 use broker_core::Refusal;
 
 use self::contents::{compare_members, compare_streams, is_pipeline_empty, lagging_messages};
-use self::health::{has_new_message, has_safe_defaults, health, is_converted, is_source_read};
+use self::health::{
+    has_new_message, has_no_open_conversion, has_safe_defaults, health, is_source_read,
+};
 use crate::checks::{Setup, has_pending_plain, pending_from_deleted};
 use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
-use crate::history::{self, Check, Event, Place, Step};
+use crate::history::{self, Check, Event, Step};
 use crate::node::Task;
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
-use crate::plan::{Course, Episode, Finale, Machine, Plan, REMOTE, Scenario};
+use crate::plan::{Course, Finale, Machine, Plan, REMOTE, Scenario};
 use crate::queues::{Counting, Queue};
 
 /// How long the cluster may take to reach a state that the director waits for.
@@ -93,7 +95,6 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         cluster.workload.set_outage(true);
         cluster.run_until(now() + episode.calm / 2);
         cluster.aim_at(episode.target, &status);
-        convert_before_loss(cluster, episode, &status)?;
         faults::run(cluster, episode, &status);
         cluster.workload.set_outage(false);
         if plan.scenario == Some(Scenario::LargeBacklog) {
@@ -113,36 +114,12 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     drain_queues(cluster)
 }
 
-/// Awaits the switch of [`Queue::Converted`] if the episode takes data from its home. None of its messages may
-/// then be lost. Other nodes lose their data at any step of the conversion.
-fn convert_before_loss(
-    cluster: &mut Cluster,
-    episode: &Episode,
-    status: &Status,
-) -> Result<(), Unmet> {
-    let is_home = |machine: &Machine| {
-        let place = Place::Node(cluster.number_of(*machine));
-        status.places.contains(&(Queue::Converted, place))
-    };
-    let Some(home) = (0..cluster.nodes.len()).find(is_home) else {
-        return Ok(());
-    };
-    if !episode
-        .faults
-        .iter()
-        .any(|(_, fault)| fault.takes_data_of(home))
-    {
-        return Ok(());
-    }
-    cluster.workload.demand_conversion();
-    // The operator's turns are as far apart as a publisher's bursts.
-    let timeout = TIMEOUT + 4 * cluster.plan.publish_interval;
-    wait_up_to(timeout, cluster, is_converted)
-}
-
 /// Compares the members, and waits until the consumers have emptied all queues.
 fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
+    if plan.queues.contains(&Queue::Converted) {
+        wait_for(cluster, has_no_open_conversion)?;
+    }
     let retry_wait = longest_retry_wait(&plan);
     wait_up_to(TIMEOUT + retry_wait, cluster, |_| {
         let pending = history::read(|records| pending_from_deleted(records, Setup::of(&plan)));

@@ -91,10 +91,12 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
         }
         Fault::FailedWrite(machine, name) => cluster.machine(machine).disk.fail_sync_of(Some(name)),
         Fault::DamagedSegments(machine) => {
+            history::record(Event::FilesDamaged(cluster.number_of(machine)));
             note_damage(cluster.machine(machine).disk.damage_segments())
         }
         Fault::DamagedFiles(machine) => {
             history::record(Event::FilesLost(cluster.number_of(machine)));
+            history::record(Event::FilesDamaged(cluster.number_of(machine)));
             note_damage(cluster.machine(machine).damage_files());
         }
         Fault::DamagedLastWrite(machine, group) => {
@@ -115,6 +117,7 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
                 .for_each(|node| node.may_accept_loss = is_torn);
             for (share, node) in (0..).zip(&cluster.nodes) {
                 let is_own = |index| index % cluster.nodes.len() as u64 == share;
+                history::record(Event::FilesDamaged(node.number));
                 note_damage(
                     node.disk
                         .damage_entries(crate::node::DATA_DIR.as_ref(), is_own),

@@ -403,6 +403,10 @@ pub(crate) enum Event {
     EpochEnding(u64),
     /// The files of this node are replaced or damaged.
     FilesLost(u64),
+    /// Some of its files are damaged, and it may go on writing to them.
+    FilesDamaged(u64),
+    /// The cluster has forgotten this node.
+    Forgotten(u64),
     /// The node begins an orderly stop.
     Stopping(u64),
     /// That stop has succeeded, so the `Ended` that follows is no crash.
@@ -502,6 +506,8 @@ impl fmt::Display for Record {
             Event::JournalFull => write!(f, "a journal is nearly full"),
             Event::EpochEnding(node) => write!(f, "the cluster gives up on node {node}"),
             Event::FilesLost(node) => write!(f, "node {node} loses files"),
+            Event::FilesDamaged(node) => write!(f, "node {node} has damaged files"),
+            Event::Forgotten(node) => write!(f, "node {node} is forgotten"),
             Event::Stopping(node) => write!(f, "node {node} begins to stop"),
             Event::Stopped(node) => write!(f, "node {node} has stopped"),
             Event::ClockCorrected => write!(f, "a clock is corrected"),

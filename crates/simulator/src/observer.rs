@@ -27,8 +27,12 @@ struct Recorded {
     messages: BTreeMap<(Incarnation, u64), MessageId>,
     /// The copies of conversions that have replaced their sources.
     switched: BTreeSet<QueueId>,
-    /// For each entry of a copy, the entry of the source that it continues.
+    /// The messages that each copy has got from its source, by entry.
+    copied: BTreeMap<(QueueId, u64), MessageId>,
+    /// For each of those entries that has had a step, the entry of the source that it continues.
     continued: BTreeMap<(QueueId, u64), u64>,
+    /// The entries that have been removed from [`Queue::Converted`].
+    removed: BTreeSet<u64>,
 }
 
 static RECORDED: Shared<Recorded> = Shared::new(Recorded {
@@ -36,7 +40,9 @@ static RECORDED: Shared<Recorded> = Shared::new(Recorded {
     deleted: BTreeSet::new(),
     messages: BTreeMap::new(),
     switched: BTreeSet::new(),
+    copied: BTreeMap::new(),
     continued: BTreeMap::new(),
+    removed: BTreeSet::new(),
 });
 
 /// Marks the entries of a converted queue that its source never had, whose ids may equal the source's.
@@ -50,32 +56,49 @@ impl Recorded {
         (copy, source): (QueueId, Incarnation),
         event: QueueEvent<'a>,
     ) -> Option<QueueEvent<'a>> {
-        let continued = |entry: EntryId| self.continued.get(&(copy, entry.0)).copied();
-        let of = |entry: EntryId| EntryId(continued(entry).unwrap_or(entry.0 | AFTER_SWITCH));
+        let is_switched = self.switched.contains(&copy);
+        let mut of = |entry| self.continued_by((copy, source), entry);
         Some(match event {
             QueueEvent::Arrived(entry, body) => {
-                let mut of_source = self.messages.range((source, 0)..(source, AFTER_SWITCH));
-                let message = message_of(body);
-                // A message that arrives in the copy twice is recorded as a second entry.
-                let found = of_source.find(|(_, known)| **known == message);
-                let first = found.map(|((_, first), _)| *first).filter(|first| {
-                    let mut taken = self.continued.range((copy, 0)..=(copy, u64::MAX));
-                    taken.all(|((_, other), of)| of != first || *other == entry.0)
-                });
-                let Some(first) = first else {
-                    return Some(QueueEvent::Arrived(EntryId(entry.0 | AFTER_SWITCH), body));
-                };
-                self.continued.insert((copy, entry.0), first);
-                return None;
+                let (key, message) = ((copy, entry.0), message_of(body));
+                if !is_switched && self.entries_of(source, message).next().is_some() {
+                    self.copied.insert(key, message);
+                }
+                if self.copied.contains_key(&key) {
+                    return None;
+                }
+                QueueEvent::Arrived(EntryId(entry.0 | AFTER_SWITCH), body)
             }
+            QueueEvent::GivenUp(..) => event,
             // Until the switch, a copy only repeats what has happened in its source.
-            _ if !self.switched.contains(&copy) => return None,
+            _ if !is_switched => return None,
             QueueEvent::Dispatched(entry, late) => QueueEvent::Dispatched(of(entry), late),
             QueueEvent::Overflowed(entry) => QueueEvent::Overflowed(of(entry)),
             QueueEvent::Died(entry, why) => QueueEvent::Died(of(entry), why),
             QueueEvent::Removed(entry, why) => QueueEvent::Removed(of(entry), why),
             other => other,
         })
+    }
+
+    /// Returns the entries that a message has had in a source. One without a confirm can have several.
+    fn entries_of(&self, source: Incarnation, message: MessageId) -> impl Iterator<Item = u64> {
+        let entries = self.messages.range((source, 0)..(source, AFTER_SWITCH));
+        entries.filter_map(move |((_, entry), known)| (*known == message).then_some(*entry))
+    }
+
+    /// Returns the id under which an entry of a converted queue is recorded. Of several entries of its message
+    /// in the source, it continues one that was still there at the switch.
+    fn continued_by(&mut self, (copy, source): (QueueId, Incarnation), entry: EntryId) -> EntryId {
+        let key = (copy, entry.0);
+        let continued = self.continued.get(&key).copied().or_else(|| {
+            let entries = self.entries_of(source, *self.copied.get(&key)?);
+            entries.min_by_key(|first| {
+                let is_taken = self.continued.values().any(|taken| taken == first);
+                (is_taken, self.removed.contains(first))
+            })
+        });
+        self.continued.extend(continued.map(|first| (key, first)));
+        EntryId(continued.unwrap_or(entry.0 | AFTER_SWITCH))
     }
 }
 
@@ -120,7 +143,7 @@ impl Observer {
             _ => *recorded.queues.get(&key)?,
         };
         let event = match event {
-            // Nobody deletes that queue, so this is a source or a copy that is no longer needed.
+            // This is a source or a copy that is no longer needed, unless `Event::Forgotten` says otherwise.
             QueueEvent::Deleted if queue.queue == Queue::Converted => return None,
             QueueEvent::Created { .. } | QueueEvent::Replaced(_) => event,
             _ if queue.id != id.0 => recorded.of_source((id, queue), event)?,
@@ -169,7 +192,11 @@ impl Observer {
             QueueEvent::Dispatched(entry, _) => (entry.0, CopyStep::Dispatched),
             QueueEvent::Overflowed(entry) => (entry.0, CopyStep::Overflowed),
             QueueEvent::Died(entry, why) => (entry.0, CopyStep::Died(RemovalReason::of_death(why))),
-            QueueEvent::Removed(entry, reason) => (entry.0, CopyStep::Removed(reason)),
+            QueueEvent::Removed(entry, reason) => {
+                let is_converted = queue.queue == Queue::Converted;
+                recorded.removed.extend(is_converted.then_some(entry.0));
+                (entry.0, CopyStep::Removed(reason))
+            }
         };
         let message = *recorded.messages.get(&(queue, entry))?;
         Some(Event::Copy {

@@ -44,7 +44,7 @@ const SICK_MINORITY_SHARE: f64 = 0.04;
 /// The share of the seeds without a scenario that change a TTL.
 const TTL_CHANGES_SHARE: f64 = 0.3;
 
-/// The share of the seeds that convert a queue, among those that have no scenario and can.
+/// The share of the seeds that convert a queue.
 const CONVERSIONS_SHARE: f64 = 0.4;
 
 /// What makes a run costlier than the others. A run has at most one of these.
@@ -313,17 +313,15 @@ impl Plan {
             && plan.queues.contains(&Queue::Backlog)
             && choices.chance(TTL_CHANGES_SHARE);
         failures::apply(&mut plan, choices);
-        // Until its switch, the queue has only one copy. So the director awaits that before the home loses
-        // data. It needs a home that is a member of a group, and would prolong the outage of failing workers.
-        let keeps_queues = !plan.fault_kinds.iter().any(|kind| kind.may_lose_queues());
-        let can_await_switch = plan.group_size == plan.machines
-            && matches!(plan.finale, Finale::Nothing | Finale::RestoreAll)
-            && plan.failing().is_none();
-        if (keeps_queues && !may_lose_data || can_await_switch)
-            && plan.scenario.is_none()
-            && choices.chance(CONVERSIONS_SHARE)
-        {
+        // The bodies of that scenario are too large for further publishers.
+        if plan.scenario != Some(Scenario::LargeBacklog) && choices.chance(CONVERSIONS_SHARE) {
             plan.queues.push(Queue::Converted);
+            if workers::can_judge(&plan) && choices.chance(0.5) {
+                plan.queues.push(Queue::ConvertedJobs);
+            }
+            if !plan.queues.contains(&Queue::DefaultDeadLetters) {
+                plan.queues.push(Queue::DefaultDeadLetters);
+            }
         }
         plan
     }

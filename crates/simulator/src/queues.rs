@@ -100,6 +100,8 @@ pub(crate) enum Queue {
     /// A durable classic queue that an operator converts to a quorum queue. The checks keep treating it as a
     /// classic one, but know where it is.
     Converted,
+    /// Like `Jobs`, with results for `Converted`.
+    ConvertedJobs,
     /// Has a delivery limit, and consumers that often requeue or reject.
     Retries,
     /// The at-least-once dead-letter target of `Retries`, and in the end the target of each `Source`.
@@ -306,6 +308,7 @@ impl Queue {
         match self {
             Self::Jobs => Some(Self::Results),
             Self::ClassicJobs => Some(Self::ClassicResults),
+            Self::ConvertedJobs => Some(Self::Converted),
             Self::Retried => Some(self),
             _ => None,
         }
@@ -323,6 +326,7 @@ impl Queue {
     pub(crate) fn needs_default_dead_letter_queue(self) -> bool {
         self.may_have_unleased_dead_letters()
             || self.has_plain_publishers()
+            || self == Self::Converted
             || self.result_queue().is_some()
     }
 
@@ -415,6 +419,7 @@ impl Queue {
             Self::Reconnects => "reconnects",
             Self::Classic => "classic",
             Self::Converted => "converted",
+            Self::ConvertedJobs => "converted-jobs",
             Self::Retries => "retries",
             Self::DeadLetters => "dead-letters",
             Self::NoExchange => "no-exchange",
@@ -609,6 +614,8 @@ impl Queue {
             Self::Work
             | Self::Jobs
             | Self::ClassicJobs
+            | Self::Converted
+            | Self::ConvertedJobs
             | Self::Retries
             | Self::NoExchange
             | Self::Unroutable

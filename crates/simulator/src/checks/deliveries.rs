@@ -16,7 +16,7 @@ const COMMITTED_AFTER: Duration = Duration::from_secs(1);
 /// slowest links and disks.
 const RECORDED_AFTER: Duration = Duration::from_millis(500);
 /// How long a healthy cluster may take from the seal of a conversion to its switch.
-const SEALED_FOR: Duration = Duration::from_secs(2);
+pub(super) const SEALED_FOR: Duration = Duration::from_secs(2);
 /// A close that is answered within this time has not run into its timeout of three seconds.
 const PROMPT_CLOSE: Duration = Duration::from_millis(2_900);
 
@@ -204,9 +204,8 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
 /// Returns whether the client may still have held the message when a conversion sealed its queue. It is then
 /// delivered again, with its flag.
 fn was_held_at_switch(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
-    let mut switches = timeline.queues.switches.iter();
-    let switch = switches.find(|(_, queue)| *queue == next.entry.queue);
-    switch.is_some_and(|&(at, _)| {
+    let switch = timeline.queues.switched_at(next.entry.queue);
+    switch.is_some_and(|at| {
         let is_settled_late = |settled: &Entry| {
             at < settled.at + SEALED_FOR || timeline.faults_during(settled.at..at) > 0
         };

@@ -7,6 +7,7 @@ use broker_core::dead_letter::GiveUpReason;
 use broker_core::queue::RemovalReason;
 
 use super::Violation;
+use super::deliveries::SEALED_FOR;
 use super::plain::is_lost_with_file;
 use super::removals::Subject;
 use super::timeline::{Entry, NEVER, Timeline};
@@ -115,8 +116,16 @@ fn missing_result(timeline: &Timeline, job: MessageId, results: &[&Entry]) -> Op
 
 /// Returns whether a result allowed the removal of its job at this time.
 fn may_remove_job(timeline: &Timeline, result: &Entry, removed_at: Duration) -> bool {
+    if timeline.lost_with_home.contains(&result.message) {
+        return true;
+    }
+    // A result that "has left for the home of another node is in flight" (`crates/broker/conversion.md`), and
+    // stays so throughout a seal.
+    let switch = timeline.queues.switched_at(result.queue);
+    let may_meet_seal =
+        result.queue == Queue::Converted && switch.is_none_or(|at| result.at < at + NOTICE_TIME);
     let (due, arrived) = (
-        removed_at + IN_FLIGHT_TIME,
+        removed_at + IN_FLIGHT_TIME + SEALED_FOR * u32::from(may_meet_seal),
         timeline.queues.arrived_at(result),
     );
     let given_up = timeline.queues.given_up(result.message);
@@ -126,7 +135,10 @@ fn may_remove_job(timeline: &Timeline, result: &Entry, removed_at: Duration) -> 
     }
     // Only a fault or a full journal keeps it in flight for longer. An alarm parks it,
     // and so must defer the ack.
-    if !timeline.is_impaired(result, result.queue, result.at..due) {
+    let is_impaired = timeline.is_impaired(result, result.queue, result.at..due)
+        // A seal also waits for the leaders of the copy and of the metadata.
+        || may_meet_seal && timeline.has_fault_besides_alarms(result.at..due);
+    if !is_impaired {
         return arrived <= due + timeline.full_journal_time(removed_at..arrived);
     }
     let mut copies = timeline.queues.copies_of(result.message).iter();

@@ -23,7 +23,7 @@ pub(super) fn check(
     violations: &mut Vec<Violation>,
 ) {
     let mut kept = 0;
-    for entry in timeline.plain_publishes() {
+    for entry in judged_publishes(timeline) {
         let publish = Publish {
             timeline,
             pipeline,
@@ -61,8 +61,13 @@ pub(super) fn check(
     }
 }
 
+fn judged_publishes(timeline: &Timeline) -> impl Iterator<Item = &Entry> {
+    let entries = timeline.plain_publishes();
+    entries.filter(move |entry| !timeline.lost_with_home.contains(&entry.message))
+}
+
 pub(super) fn has_pending(timeline: &Timeline, pipeline: Option<&Pipeline>) -> bool {
-    let mut entries = timeline.plain_publishes();
+    let mut entries = judged_publishes(timeline);
     entries.any(|entry| {
         Publish {
             timeline,
@@ -225,6 +230,10 @@ impl Publish<'_> {
                     && timeline.has_fatal_error(given_up.node, time.start..at + NOTICE_TIME);
                 require(
                     !self.is_classic(queue)
+                        || timeline
+                            .queues
+                            .switched_at(queue)
+                            .is_some_and(|switch| switch < at)
                         || timeline.has_fault_besides_alarms(since..since)
                         || is_failed_home
                         || timeline.may_start_with_wrong_time(time),

@@ -75,6 +75,8 @@ pub(super) fn check(
         }
         match removal {
             _ if !is_drained => {}
+            None if copy.queue.queue.is_classic()
+                && timeline.lost_with_home.contains(&copy.message) => {}
             None if timeline.rolled_back.contains(&copy.message)
                 && is_taken_from_default_queue(timeline, copy) => {}
             None if !subject.is_in_stream() && !subject.is_deleted_with_queue() => {

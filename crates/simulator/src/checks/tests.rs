@@ -1,5 +1,6 @@
 //! Each rule notices a history that breaks it, and accepts the nearest one that does not.
 
+mod conversions;
 mod dead_letters;
 mod failures;
 mod pipelines;

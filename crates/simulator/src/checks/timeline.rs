@@ -10,6 +10,7 @@ use std::time::Duration;
 use broker_core::queue::RemovalCounts;
 
 pub(super) use self::queue_log::{ClientRequest, GivenUp, MessageCopy, Observation, QueueLog};
+use super::classic_home::{ClassicHome, is_left_out};
 use crate::history::{
     ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, NOTICE_TIME, Place, Record, Step,
 };
@@ -152,6 +153,8 @@ pub(super) struct Timeline {
     pub(super) late_dispatches: BTreeMap<Duration, Duration>,
     /// The messages that a rollback has saved as dead letters.
     pub(super) rolled_back: BTreeSet<MessageId>,
+    /// The messages that a classic queue may have lost with its home. Their fate is not judged.
+    pub(super) lost_with_home: BTreeSet<MessageId>,
     /// The times in which a node hands over all its leaderships.
     handovers: Vec<Period>,
     /// For each key, whether it is bound from each time on. `None` means that this is uncertain.
@@ -160,12 +163,16 @@ pub(super) struct Timeline {
 
 impl Timeline {
     pub(super) fn of(records: &[Record], group_size: usize) -> Self {
+        let homes = [Queue::Classic, Queue::Converted].map(|queue| ClassicHome::of(records, queue));
         let mut timeline = Self {
             group_size,
+            lost_with_home: homes.into_iter().flat_map(|home| home.lost).collect(),
             ..Self::default()
         };
         for record in records {
-            timeline.add(record.at, &record.event);
+            if !is_left_out(&record.event, &timeline.lost_with_home) {
+                timeline.add(record.at, &record.event);
+            }
         }
         timeline
     }
@@ -376,6 +383,8 @@ impl Timeline {
             | Event::Drained
             | Event::Sent(_)
             | Event::Note(_)
+            | Event::FilesDamaged(_)
+            | Event::Forgotten(_)
             | Event::Overloaded
             | Event::UnreadableTail(_)
             | Event::Violated(..) => {}

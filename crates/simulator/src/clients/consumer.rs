@@ -7,7 +7,7 @@ use broker::{Channel, Consume};
 use broker_core::{ConsumerTag, Refusal};
 
 use super::connection::Connection;
-use super::{Role, Workload, around, replies, topology, worker};
+use super::{Role, Workload, around, conversions, replies, topology, worker};
 use crate::environment::scheduler::now;
 use crate::history::{self, Event, MessageId, Step};
 use crate::pipeline::Hop;
@@ -30,7 +30,8 @@ pub(super) async fn consume(
     queue: Queue,
     polls: bool,
 ) -> Result<(), Refusal> {
-    if queue == Queue::Transactions || queue == Queue::Deduplicated && rand::random() {
+    let may_commit = matches!(queue, Queue::Deduplicated | Queue::Converted);
+    if queue == Queue::Transactions || may_commit && rand::random() {
         connection.tx_select().await?;
     }
     if queue.result_queue().is_some() && rand::random() {
@@ -168,6 +169,10 @@ async fn settle(
     };
     let has_result = match queue {
         Queue::Retried => !workload.is_finishing() && rand::random(),
+        // That queue ends if its home is forgotten before the switch.
+        Queue::ConvertedJobs => {
+            conversions::state_of(&connection.broker, Queue::Converted).is_some()
+        }
         _ => queue.result_queue().is_some(),
     };
     if has_result && step == Step::Acked {

@@ -41,10 +41,9 @@ pub(super) async fn take_turn(broker: &Broker, workload: &Workload) {
         return;
     };
     let is_open = phase.is_some_and(|phase| phase != ConversionPhase::Failed);
-    let is_demanded = workload.state.with(|state| state.is_conversion_demanded);
-    let result = if is_open && !is_demanded && rand::random_bool(CANCEL_CHANCE) {
+    let result = if is_open && rand::random_bool(CANCEL_CHANCE) {
         cancel(broker, queue).await
-    } else if !is_open && (is_demanded || rand::random_bool(REQUEST_CHANCE)) {
+    } else if !is_open && rand::random_bool(REQUEST_CHANCE) {
         request(broker, queue).await
     } else {
         return;

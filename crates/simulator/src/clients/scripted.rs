@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use amqp::{PropertiesBuilder, Table, Value};
 use broker::{Broker, Publish};
-use broker_core::metadata::QueueId;
+use broker_core::metadata::{ConversionPhase, QueueId};
 use broker_core::{MetadataChange, Refusal, VhostName};
 use tokio::sync::Notify;
 
@@ -15,12 +15,13 @@ use super::{
     Role, Workload, backup, consumer, conversions, publisher, replies, requests, topology, worker,
 };
 use crate::environment::shared::Shared;
-use crate::history::{self, Check, Event, Request};
+use crate::history::{self, Check, Event, Request, Step};
 use crate::plan::operations::{Act, GROUP, OTHER};
 use crate::queues::{PREFETCH, Queue, VHOST};
 
 /// How often an idle client checks whether the run is ending.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+const SEAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The key that publishers use until the workload sets another.
 const KEY: u64 = 0;
 
@@ -60,6 +61,7 @@ pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
         | Act::Throttle
         | Act::Forward
         | Act::Process
+        | Act::ProcessAcrossSeal
         | Act::CommitNextStep
         | Act::Cancel
         | Act::Close => Role::Consumer(queue),
@@ -154,7 +156,7 @@ async fn perform(
                 replies::announce_address(connection, workload).await?;
             }
         }
-        Act::Settle(_) | Act::Process | Act::CommitNextStep => {
+        Act::Settle(_) | Act::Process | Act::ProcessAcrossSeal | Act::CommitNextStep => {
             let oldest = connection
                 .received(|own| (!own.deliveries.is_empty()).then(|| own.deliveries.remove(0)));
             match (oldest, act) {
@@ -163,6 +165,14 @@ async fn perform(
                 }
                 (Some((tag, job)), Act::Process) => {
                     worker::publish_then_ack(connection, workload, tag, job).await?;
+                }
+                (Some((tag, job)), Act::ProcessAcrossSeal) => {
+                    connection.next_job = Some(job);
+                    connection.publish(workload.next_id(), 0, None).await?;
+                    while is_draining(&broker) {
+                        tokio::time::sleep(SEAL_POLL_INTERVAL).await;
+                    }
+                    consumer::send_settlement(connection, tag, job, Step::Acked).await?;
                 }
                 (Some((tag, job)), _) => {
                     connection.tx_select().await?;
@@ -228,6 +238,11 @@ async fn perform(
         Act::Close | Act::Flood | Act::Idle | Act::Cause(_) => {}
     }
     Ok(())
+}
+
+fn is_draining(broker: &Broker) -> bool {
+    let state = conversions::state_of(broker, Queue::Converted);
+    state.is_some_and(|(_, phase)| phase == Some(ConversionPhase::Draining))
 }
 
 async fn commit(

@@ -64,6 +64,12 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
             let messages = replica_on(cluster, machine, queue)?.messages;
             require("the number of messages", messages, count)
         }
+        Condition::HasJobOrResult(machine) => {
+            let results = queue.result_queue().ok_or("its jobs have no results")?;
+            let messages = replica_on(cluster, machine, queue)?.messages
+                + replica_on(cluster, machine, results)?.messages;
+            (messages > 0).ok_or_else(|| "the job is gone, and has no result".to_owned())
+        }
         Condition::CountedAcks(machine, count) => {
             let acks = cluster.query_machine(machine, move |broker| async move {
                 counted_acks(&broker, queue)

@@ -1,8 +1,9 @@
 //! Compares what the nodes hold once the publishers have stopped.
 
 use super::{Unmet, not_live};
+use crate::checks::ClassicHome;
 use crate::cluster::{Cluster, Contents, StreamContents};
-use crate::history::Check;
+use crate::history::{self, Check};
 use crate::pipeline::REMOTE_NODE;
 use crate::queues::Queue;
 
@@ -55,6 +56,8 @@ pub(super) fn compare_members(
             // It is created on first use. If it is needed and missing, messages are lost.
             None if *queue == Queue::DefaultDeadLetters => {}
             None if queue.may_be_absent() => {}
+            None if *queue == Queue::Converted
+                && history::read(|records| ClassicHome::of(records, *queue).is_forgotten) => {}
             None => return Err(not_live(format!("no node has the queue {name}"))),
         }
     }

@@ -55,7 +55,7 @@ impl<'a> Driver<'a> {
         }
         let status = move_leaderships(cluster)?;
         declare(cluster, LEADER)?;
-        if cluster.plan.failing().is_some() || queue == Queue::Converted {
+        if cluster.plan.failing().is_some() || cluster.plan.queues.contains(&Queue::Converted) {
             wait_for(cluster, has_safe_defaults)?;
         }
         if cluster.plan.has_stale_directory() {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker_core::metadata::{ConversionPhase, Feature};
-use broker_core::settings::QueueKind;
 
 use super::announcements::compare_announcements;
 use super::{Unmet, not_live};
@@ -120,15 +119,6 @@ pub(super) fn has_no_open_conversion(cluster: &Cluster) -> Result<(), Unmet> {
     let mut phases = states.iter().flatten().filter_map(|(_, phase)| *phase);
     let has_ended = phases.all(|phase| phase == ConversionPhase::Failed);
     has_ended.ok_or_else(|| not_live(format!("a conversion does not end: {states:?}")))
-}
-
-/// Succeeds once all nodes know [`Queue::Converted`] as a quorum queue.
-pub(super) fn is_converted(cluster: &Cluster) -> Result<(), Unmet> {
-    let states = conversion_states(cluster)?;
-    let is_switched = states
-        .iter()
-        .all(|state| *state == Some((QueueKind::Quorum, None)));
-    is_switched.ok_or_else(|| not_live(format!("a queue is not converted: {states:?}")))
 }
 
 /// Succeeds if this has happened in the queue to a message that was published after `since`.

@@ -10,10 +10,12 @@ use broker_core::target_nodes::TargetNodes;
 
 use super::health::health;
 use super::{POLL_INTERVAL, TIMEOUT, Unmet, not_live, wait_for};
+use crate::checks::ClassicHome;
 use crate::cluster::Cluster;
 use crate::environment::scheduler::now;
 use crate::history::{self, Event};
 use crate::plan::Plan;
+use crate::queues::Queue;
 
 /// The machines below this one stay.
 const STAYING: usize = 3;
@@ -41,8 +43,10 @@ pub(super) fn shrink_and_grow(cluster: &mut Cluster) -> Result<(), Unmet> {
 
     let lists = [&few, &few, &few, &all, &all];
     interrupt(cluster, &lists);
-    // Otherwise the change is rolled back halfway.
-    if rand::random_bool(0.7) {
+    let home = history::read(|records| ClassicHome::of(records, Queue::Converted).node);
+    let can_leave = home.is_none_or(|home| numbers[..STAYING].contains(&home));
+    // Otherwise the change is rolled back halfway. A node with a classic queue cannot be removed.
+    if can_leave && rand::random_bool(0.7) {
         remove_nodes(cluster, &lists)?;
     }
     let lists = [&all; 5];

@@ -69,23 +69,6 @@ pub(crate) enum Fault {
     Overload(VolumeSpeed),
 }
 
-impl Fault {
-    /// Returns whether it may take stored messages from this machine.
-    pub(crate) fn takes_data_of(&self, machine: Machine) -> bool {
-        match *self {
-            Self::DamagedSegments(hit)
-            | Self::DamagedFiles(hit)
-            | Self::DamagedLastWrite(hit, _)
-            | Self::LoseDirectory(hit)
-            | Self::RestoreBackup(hit)
-            | Self::StaleDirectory(hit)
-            | Self::Replace(hit) => hit == machine,
-            Self::DamagedEverywhere => true,
-            _ => false,
-        }
-    }
-}
-
 /// A resource of a node that runs out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Alarm {

@@ -43,6 +43,8 @@ pub(crate) enum Act {
     Forward,
     /// Publishes the result of the consumer's oldest delivery without a confirm, and acks that delivery.
     Process,
+    /// The same in one turn, which lasts from the drain of a conversion until its seal.
+    ProcessAcrossSeal,
     /// Acks the consumer's oldest delivery and publishes its next step, in one transaction.
     CommitNextStep,
     Cancel,

@@ -81,6 +81,8 @@ pub(crate) enum Condition {
     Closes(usize),
     /// The machine's replica of it has this many messages, including unacknowledged ones.
     Messages(Machine, u64),
+    /// The machine's replica of it has a job, or its replica of the queue of their results has one of those.
+    HasJobOrResult(Machine),
     /// The machine's statistics have this many acks for it.
     CountedAcks(Machine, u64),
     /// The machine knows it as a classic queue whose conversion is in this phase, or that has none.

@@ -9,9 +9,14 @@ use crate::environment::network::LinkFault;
 use crate::node::NODE_TIMEOUT;
 use crate::queues::{JOB_QUEUES, Queue};
 
+/// Returns whether the checks of workers apply. They limit waits that some loads and scenarios prolong.
+pub(super) fn can_judge(plan: &Plan) -> bool {
+    matches!(plan.scenario, None | Some(Scenario::BlockedWorkers))
+        && !matches!(plan.load, Load::BusyGroups | Load::LargeMessages)
+}
+
 pub(super) fn apply(plan: &mut Plan, choices: &mut Choices, may_lose_data: bool) {
-    // The checks of workers limit waits that these loads prolong.
-    if plan.scenario.is_some() || matches!(plan.load, Load::BusyGroups | Load::LargeMessages) {
+    if !can_judge(plan) {
         return;
     }
     let jobs = if plan.load == Load::Usual && choices.chance(0.06) {

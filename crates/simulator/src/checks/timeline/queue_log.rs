@@ -99,7 +99,7 @@ pub(in crate::checks) struct QueueLog {
     /// When a node deleted a queue.
     deletions: Vec<(Duration, Queue)>,
     /// When the first node applied the switch of a conversion.
-    pub(in crate::checks) switches: Vec<(Duration, Queue)>,
+    switches: Vec<(Duration, Queue)>,
     /// When a node began to purge a queue.
     pub(in crate::checks) purges: Vec<(Duration, u64, Incarnation)>,
     pub(in crate::checks) requests: Vec<ClientRequest>,
@@ -267,6 +267,12 @@ impl QueueLog {
     pub(in crate::checks) fn has_deletion(&self, queue: Queue, before: Duration) -> bool {
         let mut lifetimes = self.lifetimes.iter();
         lifetimes.any(|(deleted, lifetime)| deleted.queue == queue && lifetime.end < before)
+    }
+
+    /// Returns when the first node made it a quorum queue.
+    pub(in crate::checks) fn switched_at(&self, queue: Queue) -> Option<Duration> {
+        let mut switches = self.switches.iter();
+        switches.find_map(|(at, converted)| (*converted == queue).then_some(*at))
     }
 
     pub(in crate::checks) fn deleted_at(&self, queue: Incarnation) -> Duration {

@@ -5,17 +5,20 @@ use std::time::Duration;
 use broker_core::metadata::ConversionPhase::{Copying, Draining, Failed, Sealed};
 
 use super::Condition::{
-    Closes, Confirms, Conversion, CountedAcks, Deliveries, Failover, Follows, IsQuorum, Messages,
+    Arrivals, Closes, Confirms, Conversion, CountedAcks, Deliveries, Failover, Follows,
+    HasJobOrResult, IsQuorum, Messages,
 };
-use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Wait};
+use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Use, Wait};
 use super::{Script, isolation};
+use crate::environment::network::LinkFault;
 use crate::history::Step::Acked;
 use crate::plan::operations::Act::{
-    CancelConversion, Commit, Consume, Convert, Publish, PublishPlain, Settle, Transfer,
+    CancelConversion, Commit, Consume, Convert, Process, ProcessAcrossSeal, Publish, PublishPlain,
+    Settle, Transfer,
 };
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
-use crate::plan::{Alarm, Fault};
-use crate::queues::Queue::Converted;
+use crate::plan::{Alarm, Fault, Machine, Shape};
+use crate::queues::Queue::{Converted, ConvertedJobs};
 
 /// It makes the seal last long enough for a script to act in it.
 const SLOW_HOME: Fault = Fault::SlowDisk(LEADER, Duration::from_millis(200));
@@ -23,13 +26,104 @@ const SLOW_HOME: Fault = Fault::SlowDisk(LEADER, Duration::from_millis(200));
 const NO_MEMORY: Fault = Fault::Alarm(LEADER, Alarm::Memory);
 const NO_SPACE: Fault = Fault::Alarm(LEADER, Alarm::Disk);
 /// Time for a restart or an election, and for another attempt.
-const RETRY_TIME: Duration = Duration::from_secs(40);
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(40);
 
 /// Returns a script whose queue has six messages at first.
 fn filled(name: &'static str, parts: &[&[Instruction]]) -> Script {
     let mut instructions = vec![Do(CLIENT, Publish(6)), Expect(Confirms(6))];
     instructions.extend(parts.concat());
     Script::new(name, Converted, &instructions)
+}
+
+/// On two of the three nodes, this delays every commit.
+const fn slow(machine: Machine) -> Fault {
+    Fault::SlowDisk(machine, Duration::from_millis(400))
+}
+
+/// Returns a script in which a worker on this machine processes a job, and the home is then killed in the seal.
+fn with_worker(name: &'static str, worker: Machine, process: &[Instruction]) -> Script {
+    // A worker needs its node to keep up with the metadata.
+    let second = if worker == LEADER { CLIENT } else { LEADER };
+    let start = [
+        Do(LEADER, Publish(1)),
+        Do(worker, Consume),
+        Expect(Deliveries(1)),
+        Use(Converted),
+        Begin(slow(second)),
+        Begin(slow(OTHER)),
+        Do(LEADER, Convert),
+    ];
+    let crash = [
+        Use(Converted),
+        // The ack reaches the other members.
+        Wait(Duration::from_millis(80)),
+        Expect(Conversion(LEADER, Some(Sealed))),
+        Begin(Fault::Kill(LEADER)),
+        End(slow(second)),
+        End(slow(OTHER)),
+        Expect(Failover),
+        End(Fault::Kill(LEADER)),
+        ExpectWithin(RETRY_TIME, IsQuorum(OTHER)),
+    ];
+    Script::new(name, ConvertedJobs, &[&start, process, &crash].concat())
+}
+
+/// `job-result` excuses a crash of the worker's node, so this script looks for the result itself.
+fn worker_on_crashing_home() -> Script {
+    let process = [
+        ExpectWithin(RETRY_TIME, Conversion(LEADER, Some(Draining))),
+        Use(ConvertedJobs),
+        Do(LEADER, ProcessAcrossSeal),
+    ];
+    let mut script = with_worker("worker-on-home-lost-during-seal", LEADER, &process);
+    let outcome = [
+        Use(ConvertedJobs),
+        // An ack that has survived takes effect.
+        Wait(Duration::from_secs(3)),
+        Expect(HasJobOrResult(OTHER)),
+    ];
+    script.instructions.extend(outcome);
+    script
+}
+
+/// The home hands two messages back to a node that misses the switch, and restarts before it gets two more.
+fn session_ends_before_switch() -> Script {
+    let lag = Fault::Network(Shape::Links(vec![(OTHER, CLIENT)]), LinkFault::Drop);
+    Script::new(
+        "session-ends-before-switch",
+        Converted,
+        &[
+            // This leaves the metadata to the third node.
+            Begin(Fault::Drain(CLIENT)),
+            Wait(Duration::from_secs(1)),
+            Begin(Fault::Drain(LEADER)),
+            Expect(Follows(CLIENT, OTHER)),
+            Wait(Duration::from_secs(2)),
+            End(Fault::Drain(CLIENT)),
+            End(Fault::Drain(LEADER)),
+            Wait(Duration::from_secs(1)),
+            Begin(slow(LEADER)),
+            Begin(slow(OTHER)),
+            Do(CLIENT, Convert),
+            ExpectWithin(RETRY_TIME, Conversion(LEADER, Some(Sealed))),
+            Expect(Conversion(CLIENT, Some(Sealed))),
+            Do(CLIENT, PublishPlain(2)),
+            Begin(lag.clone()),
+            End(slow(LEADER)),
+            End(slow(OTHER)),
+            Expect(IsQuorum(LEADER)),
+            Wait(Duration::from_millis(100)),
+            Begin(Fault::Kill(LEADER)),
+            Do(CLIENT, PublishPlain(2)),
+            Expect(Conversion(CLIENT, Some(Sealed))),
+            End(Fault::Kill(LEADER)),
+            Wait(Duration::from_secs(3)),
+            End(lag),
+            ExpectWithin(RETRY_TIME, IsQuorum(CLIENT)),
+            Do(CLIENT, PublishPlain(2)),
+            ExpectWithin(RETRY_TIME, Arrivals(6)),
+        ],
+    )
 }
 
 pub(super) fn all() -> Vec<Script> {
@@ -131,6 +225,17 @@ pub(super) fn all() -> Vec<Script> {
                 &[Expect(Closes(0))],
             ],
         ),
+        worker_on_crashing_home(),
+        with_worker(
+            "worker-beside-home-lost-during-seal",
+            CLIENT,
+            &[
+                ExpectWithin(RETRY_TIME, Conversion(LEADER, Some(Sealed))),
+                Use(ConvertedJobs),
+                Do(CLIENT, Process),
+            ],
+        ),
+        session_ends_before_switch(),
         commit_during_seal("commit-on-home-during-seal", LEADER),
         commit_during_seal("commit-during-seal", CLIENT),
         filled(

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use rand::seq::SliceRandom;
 
-use super::Condition::{Confirms, Deliveries, JournalWithinCap, Votes};
-use super::Instruction::{self, Begin, Do, End, Expect, Use, Wait};
+use super::Condition::{Confirms, Deliveries, IsQuorum, JournalWithinCap, Votes};
+use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Use, Wait};
+use super::conversions::RETRY_TIME;
 use super::{Script, ScriptRun, isolation};
 use crate::environment::network::LinkFault;
 use crate::plan::choices::Choices;
-use crate::plan::operations::Act::{Get, Publish};
+use crate::plan::operations::Act::{Convert, Get, Publish};
 use crate::plan::operations::LEADER;
 use crate::plan::{Fault, FaultKind, Machine, Plan, Shape};
-use crate::queues::Queue::{Classic, Work};
+use crate::queues::Queue::{Classic, Converted, Work};
 
 const ROUNDS: usize = 8;
 /// What each queue takes in one round. It is about half of a journal's cap.
@@ -166,6 +167,18 @@ pub(in crate::plan) fn plan(choices: &mut Choices) -> Plan {
         steps.push(Expect(Deliveries(healthy.len())));
         let returned = sick.iter().filter(|(_, sickness)| sickness.loses_data());
         steps.extend(returned.map(|(machine, _)| Expect(Votes(*machine))));
+    }
+    if has_majority && is_healthy(&LEADER) && !has(Sickness::Full) {
+        let client = choices.pick(&healthy);
+        steps.extend([
+            Use(Converted),
+            Do(client, Publish(6)),
+            Expect(Confirms(6)),
+            Do(client, Convert),
+            Do(client, Publish(6)),
+            ExpectWithin(RETRY_TIME, IsQuorum(client)),
+            Expect(Confirms(12)),
+        ]);
     }
     let script = Script::new("sick-minority", Work, &steps)
         .with_machines(machines)
