@@ -109,8 +109,12 @@ impl Engine {
         metadata: impl Fn() -> M,
     ) -> Option<NodeId> {
         let hooks = self.cluster().filter(|_| !wanted.exclusive)?;
+        // The type comes first, because finding the locator matches all policies against the name.
+        if metadata().creates_replicated_queue(wanted) {
+            return None;
+        }
         let locator = locator_of_new_classic_queue(&metadata(), wanted)?;
-        if locator != LeaderLocator::Balanced || metadata().creates_replicated_queue(wanted) {
+        if locator != LeaderLocator::Balanced {
             return None;
         }
         let mut nodes = hooks.responsive_peers();
