@@ -1,5 +1,8 @@
 //! Commits a definitions import, and logs what was left out.
 
+use std::future::poll_fn;
+use std::pin::pin;
+
 use broker_core::definitions::{ImportError, ImportPlan, ImportReport, Importer, Rehearsal};
 use broker_core::metadata::{Feature, FileChanges, FileOwner, MetadataChange};
 use broker_core::{Refusal, UserName};
@@ -29,6 +32,17 @@ impl Broker {
         author: Option<&UserName>,
     ) -> Result<ImportReport, Box<ImportError>> {
         let _running = self.imports.subscribe();
+        // Every step passes over the changes, and so does freeing them and their events at the end.
+        let changes = plan.changes.len() as u64;
+        let mut import = pin!(self.run_import(plan, author));
+        poll_fn(|context| offload::in_place(changes, || import.as_mut().poll(context))).await
+    }
+
+    async fn run_import(
+        &self,
+        plan: ImportPlan,
+        author: Option<&UserName>,
+    ) -> Result<ImportReport, Box<ImportError>> {
         let node = self.node();
         if node.is_catching_up() || node.is_cut_off() {
             // What looks unchanged here may have been changed. This node is current once it has applied this.
