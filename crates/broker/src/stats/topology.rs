@@ -84,13 +84,39 @@ impl TopologyFeed {
     }
 
     pub(crate) fn on_events(&self, events: &[MetadataEvent]) {
-        for change in events.iter().filter_map(TopologyChange::of) {
-            self.send(change);
+        // A deleted exchange has an event for each binding, and they all name the same part.
+        let mut changes = events.iter().filter_map(TopologyChange::of).peekable();
+        while let Some(change) = changes.next() {
+            if changes.peek() != Some(&change) {
+                self.send(change);
+            }
         }
     }
 
     pub(crate) fn send(&self, change: TopologyChange) {
         // Sending fails if there is no subscriber.
         let _ = self.subscribers.send(change);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_of_events_about_one_part_is_sent_once() {
+        let deleted = |name: &str| MetadataEvent::VhostDeleted { vhost: name.into() };
+        let mut events = Vec::from_iter((0..2 * CHANGES_BUFFERED_MAX).map(|_| deleted("a")));
+        events.push(deleted("b"));
+        let feed = TopologyFeed::default();
+        let mut subscriber = feed.subscribe();
+        feed.on_events(&events);
+        for name in ["a", "b"] {
+            assert_eq!(
+                subscriber.try_recv(),
+                Ok(TopologyChange::Vhost(name.into()))
+            );
+        }
+        assert!(subscriber.is_empty());
     }
 }
