@@ -378,10 +378,9 @@ impl MetadataStore {
                 Ok(change) => {
                     let copy_size = self.copy_size_for(&change);
                     offload::in_place(copy_size.unwrap_or(0) as u64, || {
-                        let outcome = match copy_size {
-                            Some(_) => self.apply_to_copy(index, &change, bytes, &register),
-                            None => self.apply_in_place(index, &change, bytes, &register),
-                        };
+                        let needs_copy = copy_size.is_some();
+                        let outcome =
+                            self.apply_change(index, &change, bytes, needs_copy, &register);
                         self.changes.send_modify(|count| *count += 1);
                         each(&change, outcome, change_ticket);
                     });
@@ -414,17 +413,35 @@ impl MetadataStore {
             .then(|| touched.max(metadata.queue_count() + metadata.binding_count()))
     }
 
-    fn apply_in_place(
+    /// Applies one change, which was logged as `json`. No other change can come in between two of its
+    /// locks, because the caller holds `applying`.
+    fn apply_change(
         &self,
         index: u64,
         change: &MetadataChange,
         json: &[u8],
+        needs_copy: bool,
         register: &dyn Fn(&[MetadataEvent]),
     ) -> Result<MetadataOutcome, Refusal> {
         let author = json::read_author(json, change);
+        let checked = revision::check(&self.read(), change, json);
+        checked.inspect_err(|_| self.finish_change(self.write(), index))?;
+        if needs_copy {
+            self.apply_to_copy(index, change, author.as_ref(), register)
+        } else {
+            self.apply_in_place(index, change, author.as_ref(), register)
+        }
+    }
+
+    fn apply_in_place(
+        &self,
+        index: u64,
+        change: &MetadataChange,
+        author: Option<&UserName>,
+        register: &dyn Fn(&[MetadataEvent]),
+    ) -> Result<MetadataOutcome, Refusal> {
         let mut state = self.write();
-        let outcome = revision::check(&state.metadata, change, json)
-            .and_then(|()| state.metadata.apply_as(change, author.as_ref()));
+        let outcome = state.metadata.apply_as(change, author);
         if let (Some(propagation), Ok(outcome)) = (&self.propagation, &outcome) {
             propagation.record(index, &outcome.events);
         }
@@ -432,20 +449,17 @@ impl MetadataStore {
         outcome.inspect(|outcome| register(&outcome.events))
     }
 
-    /// Takes the write lock only to exchange two values. No other change can come in between, because the
-    /// caller holds `applying`.
+    /// Takes the write lock only to exchange two values.
     fn apply_to_copy(
         &self,
         index: u64,
         change: &MetadataChange,
-        json: &[u8],
+        author: Option<&UserName>,
         register: &dyn Fn(&[MetadataEvent]),
     ) -> Result<MetadataOutcome, Refusal> {
-        let author = json::read_author(json, change);
         let before = self.read();
         let first_new_queue = before.next_queue_id();
-        let applied = revision::check(&before, change, json)
-            .and_then(|()| before.apply_to_copy(change, author.as_ref()));
+        let applied = before.apply_to_copy(change, author);
         drop(before);
         let (after, outcome) = applied.inspect_err(|_| self.finish_change(self.write(), index))?;
         if let Some(propagation) = &self.propagation {
@@ -608,17 +622,17 @@ mod tests {
             vhost: "/".into(),
             record: Default::default(),
         };
-        store.apply_in_place(1, &put, b"{}", &|_| {}).unwrap();
+        store.apply_in_place(1, &put, None, &|_| {}).unwrap();
         store
     }
 
     #[test]
     fn an_object_that_another_node_may_lack_is_redeclared_through_the_log() {
         let (store, old, new) = (member_store(), declare_exchange("a"), declare_exchange("b"));
-        store.apply_in_place(2, &old, b"{}", &|_| {}).unwrap();
+        store.apply_in_place(2, &old, None, &|_| {}).unwrap();
         assert_eq!(store.redeclaration(&old), None);
         store.on_barrier_passed(2);
-        store.apply_in_place(3, &new, b"{}", &|_| {}).unwrap();
+        store.apply_in_place(3, &new, None, &|_| {}).unwrap();
         assert!(store.redeclaration(&old).is_some());
         assert_eq!(store.redeclaration(&new), None);
 
@@ -637,7 +651,7 @@ mod tests {
         if let MetadataChange::DeclareExchange { auto_delete, .. } = &mut temporary {
             *auto_delete = true;
         }
-        store.apply_in_place(2, &temporary, b"{}", &|_| {}).unwrap();
+        store.apply_in_place(2, &temporary, None, &|_| {}).unwrap();
         store.on_barrier_passed(2);
         assert!(store.read().redeclaration(&temporary).is_some());
         assert_eq!(store.redeclaration(&temporary), None);
@@ -656,7 +670,7 @@ mod tests {
             let state = store.state.try_read();
             seen.set(state.map(|state| state.metadata.exchange_count()));
         };
-        store.apply_to_copy(2, &import, b"{}", &register).unwrap();
+        store.apply_to_copy(2, &import, None, &register).unwrap();
         assert_eq!(seen.get(), Some(before));
         assert_eq!(store.read().exchange_count(), before + 2);
         assert_eq!(store.applied_index(), 2);
