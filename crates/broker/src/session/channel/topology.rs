@@ -1,5 +1,9 @@
 //! Declaring, binding, purging and deleting exchanges and queues. Each method checks the user's
 //! permissions, and every metadata change goes through `Channel::apply_change`.
+//!
+//! A method first waits until the connection's earlier publishes are in their queues, unless it changes
+//! nothing and its answer need not reflect them. A client that declares before each publish would
+//! otherwise have each message synced on its own.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -155,12 +159,14 @@ impl Channel {
         Some(self.state.connection.id)
     }
 
-    /// A redeclaration writes nothing, so it does not count against the connection's throttle.
-    async fn apply_change(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
-        match self.node.engine.answer_redeclaration(change) {
-            Some(outcome) => Ok(outcome),
-            None => self.log_change(change).await,
+    /// A redeclaration writes nothing, so it neither counts against the connection's throttle nor can
+    /// overtake a publish.
+    async fn apply_change(&mut self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
+        if let Some(outcome) = self.node.engine.answer_redeclaration(change) {
+            return Ok(outcome);
         }
+        self.flush_and_wait().await;
+        self.log_change(change).await
     }
 
     async fn log_change(&self, change: &MetadataChange) -> Result<MetadataOutcome, Refusal> {
@@ -180,12 +186,14 @@ impl Channel {
     /// Access is refused, the type is unknown, the name is reserved, or the exchange exists with
     /// different properties.
     pub async fn declare_exchange(&mut self, declare: DeclareExchange) -> Result<(), Refusal> {
-        self.flush_and_wait().await;
+        self.end_turn();
         let vhost = self.vhost();
         if declare.exchange.as_str().is_empty() {
             return Err(Refusal::DefaultExchange);
         }
         if declare.passive {
+            // A missing exchange closes the channel, whose confirms must be sent before.
+            self.flush_and_wait().await;
             let exchange = declare.exchange.as_str();
             self.access
                 .authorize(&self.node, &Operation::ExchangeDeclarePassive { exchange })
@@ -255,7 +263,7 @@ impl Channel {
         exchange: ExchangeName,
         if_unused: bool,
     ) -> Result<(), Refusal> {
-        self.flush_and_wait().await;
+        self.end_turn();
         if exchange.as_str().is_empty() {
             return Err(Refusal::DefaultExchange);
         }
@@ -294,7 +302,7 @@ impl Channel {
     }
 
     async fn exchange_binding(&mut self, bind: BindExchange) -> Result<CheckedBinding, Refusal> {
-        self.flush_and_wait().await;
+        self.end_turn();
         self.check_exchange_binding(&bind).await?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
@@ -489,7 +497,7 @@ impl Channel {
         };
         let (queue, why) = (record.id, QueueDeleteReason::Replaced);
         let removal = MetadataChange::RemoveQueue { queue, why };
-        self.apply_change(&removal).await.is_ok()
+        self.log_change(&removal).await.is_ok()
     }
 
     /// Answers `queue.declare` for a direct reply name, without declaring anything. A generated
@@ -598,7 +606,7 @@ impl Channel {
     }
 
     async fn queue_binding(&mut self, bind: BindQueue) -> Result<CheckedBinding, Refusal> {
-        self.flush_and_wait().await;
+        self.end_turn();
         let bind = self.checked_binding(bind).await?;
         Ok(CheckedBinding {
             vhost: self.vhost(),
