@@ -349,7 +349,19 @@ impl Channel {
     /// Access is refused, the queue is locked, the name is reserved, the declaration is invalid, a
     /// limit is reached, or the queue exists with different properties.
     pub async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<QueueDeclared, Refusal> {
-        self.flush_and_wait().await;
+        // rabbitmq: the count of a classic queue includes the channel's earlier publishes, and that of
+        // a quorum queue or a stream only those that are committed. A passive declaration asks for the
+        // count, so here it includes them for every type.
+        let is_replicated = |record: Arc<QueueRecord>| record.kind.is_replicated();
+        if !declare.passive
+            && self
+                .accessible_queue(&declare.queue)
+                .is_ok_and(is_replicated)
+        {
+            self.end_turn();
+        } else {
+            self.flush_and_wait().await;
+        }
         if let Some(declared) = self.declare_reply_queue(&declare.queue).await {
             return declared;
         }
