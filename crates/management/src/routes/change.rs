@@ -1,10 +1,13 @@
 //! Takes the change of a request along [`Broker::change`](broker::Broker::change), so that every route
 //! has the same preview and the same refusal.
 
+use std::mem::take;
+
 use broker::admin::Decision;
 use broker_core::consequences::{Consent, Consequence, Losses, Transition, Warning};
 use broker_core::metadata::Metadata;
 use management_api::ChangePreview;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::base::blocking::run_blocking;
@@ -22,7 +25,7 @@ pub(super) static DRAFTS: Semaphore = Semaphore::const_new(8);
 pub(super) struct Draft {
     pub(super) before: Metadata,
     pub(super) after: Metadata,
-    _permit: Option<SemaphorePermit<'static>>,
+    permit: Option<SemaphorePermit<'static>>,
 }
 
 impl Draft {
@@ -32,14 +35,14 @@ impl Draft {
         make: impl FnOnce(&Metadata) -> Result<(Metadata, T)> + Send + 'static,
     ) -> Result<(Self, T)> {
         api.broker().caught_up().await;
-        let (api, _permit) = (api.clone(), DRAFTS.acquire().await.ok());
+        let (api, permit) = (api.clone(), DRAFTS.acquire().await.ok());
         run_blocking(move || {
             let before = api.broker().metadata().clone();
             let (after, found) = make(&before)?;
             let draft = Self {
                 before,
                 after,
-                _permit,
+                permit,
             };
             Ok((draft, found))
         })
@@ -74,6 +77,20 @@ impl Draft {
         Transition {
             before: &self.before,
             after: &self.after,
+        }
+    }
+}
+
+/// Freeing the copies passes over all objects, so it must not happen on a thread that serves sockets.
+impl Drop for Draft {
+    fn drop(&mut self) {
+        let parts = (
+            take(&mut self.before),
+            take(&mut self.after),
+            self.permit.take(),
+        );
+        if let Ok(runtime) = Handle::try_current() {
+            drop(runtime.spawn_blocking(move || drop(parts)));
         }
     }
 }
