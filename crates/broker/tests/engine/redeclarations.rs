@@ -3,8 +3,9 @@
 use amqp::Table;
 use broker::{DeclareExchange, DeclareQueue};
 use broker_core::Refusal;
+use futures::FutureExt;
 
-use crate::client::{Client, logged_changes, start_with_client, stop};
+use crate::client::{Client, logged_changes, quorum, start_with_client, stop};
 
 fn exchange(name: &str, auto_delete: bool) -> DeclareExchange {
     DeclareExchange {
@@ -48,6 +49,40 @@ async fn declaring_before_each_publish_logs_only_the_first_time() {
         client.confirmed(u64::from(published) + 1).await;
     }
     assert_eq!(logged_changes(&broker) - before, 3);
+    stop(broker, client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_declaration_that_counts_earlier_publishes_waits_for_them() {
+    let (_dir, broker, mut client) = start_with_client().await;
+    client.declare("q", true, &quorum()).await;
+    client.declare("classic", true, &[]).await;
+    let channel = &mut client.channel;
+    channel
+        .declare_exchange(exchange("x", false))
+        .await
+        .unwrap();
+    client.bind("q", "x", "k").await;
+    for round in 1..=20 {
+        client.publish("x", "k", "body");
+        let declared = client.channel.declare_exchange(exchange("x", false));
+        assert!(matches!(declared.now_or_never(), Some(Ok(()))));
+        client.publish("x", "k", "body");
+        assert!(client.bind("q", "x", "k").now_or_never().is_some());
+        client.publish("x", "k", "body");
+        let declared = client.declare("q", true, &quorum()).now_or_never();
+        assert!(declared.is_some());
+
+        let passive = DeclareQueue {
+            passive: true,
+            ..queue("q", false)
+        };
+        let declared = client.channel.declare_queue(passive).await;
+        assert_eq!(declared.unwrap().message_count, 3 * round);
+        client.publish("", "classic", "body");
+        let declared = client.channel.declare_queue(queue("classic", false)).await;
+        assert_eq!(declared.unwrap().message_count, round);
+    }
     stop(broker, client).await;
 }
 
