@@ -351,12 +351,15 @@ impl Channel {
     pub async fn declare_queue(&mut self, declare: DeclareQueue) -> Result<QueueDeclared, Refusal> {
         // rabbitmq: the count of a classic queue includes the channel's earlier publishes, and that of
         // a quorum queue or a stream only those that are committed. A passive declaration asks for the
-        // count, so here it includes them for every type.
-        let is_replicated = |record: Arc<QueueRecord>| record.kind.is_replicated();
+        // count, so here it includes them for every type. So it does for a queue that a client may still
+        // declare as the classic queue that it was.
+        let counts_committed = |record: Arc<QueueRecord>| {
+            record.kind.is_replicated() && record.earlier_arguments.is_empty()
+        };
         if !declare.passive
             && self
                 .accessible_queue(&declare.queue)
-                .is_ok_and(is_replicated)
+                .is_ok_and(counts_committed)
         {
             self.end_turn();
         } else {
