@@ -223,6 +223,11 @@ impl Differences {
             "A requeued message will no longer return to its position. Requeued messages will come \
              first, in the order of their return.",
         );
+        self.add(
+            "deliveries",
+            "A job that is still unacknowledged at the switch will be delivered again, with its \
+             redelivered flag.",
+        );
         self.add("persistence", "Transient messages will be stored too.");
         self.add(
             "consumers",
