@@ -74,8 +74,15 @@ impl WriteWindow {
     #[inline]
     pub fn stage(&mut self, bytes: u64, now: impl FnOnce() -> Duration) -> u64 {
         self.staged += bytes;
+        // A sample grows until it begins to drain. Outcomes often arrive together, and the publishers then
+        // refill the whole window at once. Timing only the first of those bytes would shrink it to their size.
+        let timed_to = match self.sample {
+            Some(sample) if sample.from < self.drained => return self.staged,
+            Some(sample) => sample.to,
+            None => self.drained,
+        };
         // A sample ends with bytes that are staged now, or it would miss a part of their wait.
-        if self.sample.is_none() && self.bytes_before(self.staged) >= SHARE_BYTES {
+        if self.staged >= timed_to + SHARE_BYTES {
             let (from, to, began) = (self.drained, self.staged, now());
             self.sample = Some(Sample { from, to, began });
         }
@@ -201,9 +208,14 @@ mod tests {
     }
 
     /// Floods a log for a minute, in steps of 100 µs. A quiet publisher arrives after 28 s. The disk stores a turn in
-    /// `turn_steps`, and the outcome takes `latency_steps` at that step. Returns the percentage of the time in which
-    /// the disk was busy, and the median time for which a turn waited for it, both of the second half.
-    fn flood_beside_quiet(turn_steps: u64, latency_steps: impl Fn(u64) -> u64) -> (u64, Duration) {
+    /// `turn_steps`, and the outcome takes `latency_steps` at that step. Outcomes arrive only every `outcome_steps`.
+    /// Returns the percentage of the time in which the disk was busy, and the median time for which a turn waited
+    /// for it, both of the second half.
+    fn flood_beside_quiet(
+        turn_steps: u64,
+        latency_steps: impl Fn(u64) -> u64,
+        outcome_steps: u64,
+    ) -> (u64, Duration) {
         let (mut window, mut position) = (WriteWindow::default(), 0);
         let (mut disk, mut busy_until, mut waits) = (VecDeque::new(), 0, Vec::new());
         let time = |steps| Duration::from_micros(100 * steps);
@@ -216,7 +228,7 @@ mod tests {
                 let start = step.max(busy_until);
                 waits.extend((step >= 300_000).then_some(start - step));
                 busy_until = start + turn_steps;
-                disk.push_back(busy_until + latency_steps(step));
+                disk.push_back((busy_until + latency_steps(step)).next_multiple_of(outcome_steps));
             }
             while disk.pop_front_if(|due| *due <= step).is_some() {
                 window.drain(TURN, || time(step));
@@ -242,7 +254,7 @@ mod tests {
         for (turn_steps, latency_steps, wait_ms_max) in
             [(3, 5, 5), (10, 20, 8), (160, 30, 30), (5, 300, 40)]
         {
-            let (busy_percent, wait) = flood_beside_quiet(turn_steps, |_| latency_steps);
+            let (busy_percent, wait) = flood_beside_quiet(turn_steps, |_| latency_steps, 1);
             assert!(
                 busy_percent >= 95,
                 "{turn_steps}, {latency_steps}: {busy_percent} %"
@@ -255,9 +267,18 @@ mod tests {
     }
 
     #[test]
+    fn the_short_window_keeps_a_distant_disk_busy_if_outcomes_arrive_together() {
+        for (turn_steps, outcome_steps) in [(5, 50), (10, 100), (20, 100)] {
+            let (busy_percent, wait) = flood_beside_quiet(turn_steps, |_| 300, outcome_steps);
+            assert!(busy_percent >= 90, "{turn_steps}: {busy_percent} %");
+            assert!(wait.as_millis() < 50, "{turn_steps}: {wait:?}");
+        }
+    }
+
+    #[test]
     fn the_short_window_follows_a_leader_that_moves_away() {
         let latency_steps = |step| if step < 370_000 { 5 } else { 300 };
-        let (busy_percent, _) = flood_beside_quiet(5, latency_steps);
+        let (busy_percent, _) = flood_beside_quiet(5, latency_steps, 1);
         assert!(busy_percent >= 90, "{busy_percent} %");
     }
 
