@@ -657,6 +657,8 @@ async fn read<R: AsyncRead + Unpin>(
     let bytes_max = || {
         if session.is_backlog_crowded() {
             CROWDED_READ_BYTES_MAX
+        } else if session.has_short_turns() {
+            broker_core::flow::SHORT_TURN_BYTES as usize
         } else {
             READ_BYTES_MAX
         }

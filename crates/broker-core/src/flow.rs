@@ -102,7 +102,7 @@ pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
-pub use short_window::PublishVolume;
+pub use short_window::{PublishVolume, SHORT_TURN_BYTES};
 pub use watermark::{effective_watermark, memory_ceiling};
 pub use write_throttle::{WriteDebt, WriterCount, journal_rate, throttled_rate};
 pub use write_window::{NodeLoad, WriteWindow};

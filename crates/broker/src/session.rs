@@ -264,6 +264,14 @@ impl Session {
         self.state.write_holds.is_crowded() || self.node.context().write_backlog.is_at_bound()
     }
 
+    /// Returns whether this is a bulk publisher whose turns a quiet publisher would wait for.
+    #[inline]
+    pub fn has_short_turns(&self) -> bool {
+        self.state
+            .write_holds
+            .has_short_turns(&self.node.context().write_backlog)
+    }
+
     /// Returns an empty charge for one of the connection's buffers.
     pub fn buffer_charge(&self) -> BufferCharge {
         self.node

@@ -9,8 +9,13 @@ use std::time::Duration;
 
 /// The short window holds what is stored in twice the log's shortest drain time, plus this.
 const DELAY_TARGET: Duration = Duration::from_micros(3_500);
-/// The window begins with this size, and never has less.
-const BYTES_MIN: u64 = 64 << 10;
+/// The most bytes of one read from a publisher that keeps within the short windows.
+///
+/// The shortest drain time includes the work for one such turn, and the last turn exceeds the window. So
+/// a quiet publisher waits for about three turns, however short the delay target is.
+pub const SHORT_TURN_BYTES: u64 = 64 << 10;
+/// The window begins with this size, and never has less. It admits one turn at a time.
+pub(super) const BYTES_MIN: u64 = SHORT_TURN_BYTES / 2;
 /// A sample counts as at most this multiple of its bytes, because a very short time is inexact.
 const GROWTH_FACTOR: f64 = 4.0;
 /// The shortest drain time is measured anew after this long, because the leader may have moved.

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::short_window::ShortWindow;
+use super::short_window::{self, ShortWindow};
 
 /// The window holds what is stored in this time.
 const DRAIN_TIME_TARGET: Duration = Duration::from_millis(500);
@@ -82,7 +82,7 @@ impl WriteWindow {
             None => self.drained,
         };
         // A sample ends with bytes that are staged now, or it would miss a part of their wait.
-        if self.staged >= timed_to + SHARE_BYTES {
+        if self.staged >= timed_to + short_window::BYTES_MIN {
             let (from, to, began) = (self.drained, self.staged, now());
             self.sample = Some(Sample { from, to, began });
         }
@@ -100,6 +100,11 @@ impl WriteWindow {
         };
         let now = now();
         let (bytes, time) = (self.drained - sample.from, now - sample.began);
+        self.short.on_sample(bytes, time, now);
+        // So few bytes say nothing about what drains in the longer time.
+        if bytes < SHARE_BYTES {
+            return;
+        }
         let fitting = (bytes as f64 * DRAIN_TIME_TARGET.div_duration_f64(time)) as u64;
         let measured = SHARE_BYTES + fitting.min(GROWTH_FACTOR * bytes);
         // A small backlog that drains in time does not show that a larger one would not.
@@ -107,7 +112,6 @@ impl WriteWindow {
             self.window_bytes = measured;
         }
         (self.measured_at, self.last_drain_time) = (now, time);
-        self.short.on_sample(bytes, time, now);
     }
 
     /// Returns the bytes up to this position that have no outcome yet.
@@ -280,6 +284,15 @@ mod tests {
         let latency_steps = |step| if step < 370_000 { 5 } else { 300 };
         let (busy_percent, _) = flood_beside_quiet(5, latency_steps, 1);
         assert!(busy_percent >= 90, "{busy_percent} %");
+    }
+
+    #[test]
+    fn a_small_backlog_that_is_late_leaves_the_window_as_it_is() {
+        let mut window = WriteWindow::default();
+        window.stage(SHARE_BYTES / 2, || Duration::ZERO);
+        window.drain(SHARE_BYTES / 2, || STALE_TIME);
+        let end = window.stage(INITIAL_BYTES, || STALE_TIME);
+        assert!(window.admits(end, FREE) && !window.is_crowded());
     }
 
     #[test]

@@ -115,6 +115,12 @@ impl WriteHolds {
         }
     }
 
+    /// Returns whether the connection must keep within the short windows.
+    #[inline]
+    pub(crate) fn has_short_turns(&self, backlog: &WriteBacklog) -> bool {
+        backlog.has_quiet_publisher() && self.volume.lock().is_bulk()
+    }
+
     /// See [`WriteWindow::is_crowded`].
     #[inline]
     pub(crate) fn is_crowded(&self) -> bool {
@@ -163,10 +169,13 @@ mod tests {
         let tick = || backlog.tick(std::iter::empty(), false);
         bulk.charge(&backlog, 1 << 20);
         assert!(!publish(&quiet, 100) && !publish(&bulk, 100_000));
+        assert!(!bulk.has_short_turns(&backlog));
         tick();
         assert!(!publish(&quiet, 100) && publish(&bulk, 100_000));
+        assert!(bulk.has_short_turns(&backlog) && !quiet.has_short_turns(&backlog));
         (0..10).for_each(|_| tick());
         assert!(!bulk.must_wait(&backlog), "the quiet publisher has ended");
+        assert!(!bulk.has_short_turns(&backlog));
     }
 
     #[test]

@@ -164,7 +164,7 @@ impl WriteBacklog {
     }
 
     #[inline]
-    fn has_quiet_publisher(&self) -> bool {
+    pub(crate) fn has_quiet_publisher(&self) -> bool {
         self.period.load(Ordering::Relaxed) < self.quiet_until.load(Ordering::Relaxed)
     }
 
