@@ -20,6 +20,9 @@ pub(super) const BYTES_MIN: u64 = SHORT_TURN_BYTES / 2;
 const GROWTH_FACTOR: f64 = 4.0;
 /// The shortest drain time is measured anew after this long, because the leader may have moved.
 const BASE_TIME_LIFETIME: Duration = Duration::from_secs(10);
+/// The window keeps its smallest size for this long while that time is measured. The first samples
+/// still compete with the deliveries of the backlog before them.
+const PROBE_TIME: Duration = Duration::from_millis(50);
 /// A publisher is a bulk publisher from this many bytes in a period on, and otherwise quiet.
 const BULK_BYTES_PER_PERIOD: u64 = 400 << 10;
 /// A quiet publisher counts for this many periods.
@@ -47,12 +50,15 @@ impl Default for ShortWindow {
 impl ShortWindow {
     /// Adapts the window to a backlog of `bytes` that has drained in `time`.
     pub(super) fn on_sample(&mut self, bytes: u64, time: Duration, now: Duration) {
-        let Some((base, _)) = &mut self.base_time else {
+        let Some((base, since)) = &mut self.base_time else {
             // This backlog may be from before the window, so the next one is timed at the smallest size.
             self.base_time = Some((time, now));
             return;
         };
         *base = time.min(*base);
+        if now < *since + PROBE_TIME {
+            return;
+        }
         let factor = (2 * *base + DELAY_TARGET).div_duration_f64(time);
         let fitting = (bytes as f64 * factor.min(GROWTH_FACTOR)) as u64;
         self.bytes = BYTES_MIN.max(self.bytes.midpoint(fitting));
@@ -105,6 +111,22 @@ impl PublishVolume {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_slow_sample_does_not_become_the_shortest_drain_time() {
+        let (mut window, mut now) = (ShortWindow::default(), Duration::ZERO);
+        let mut sample = |bytes, time_ms| {
+            let time = Duration::from_millis(time_ms);
+            now += time;
+            window.on_sample(bytes, time, now);
+            window.bytes
+        };
+        for time_ms in [60, 20, 2, 20] {
+            assert_eq!(sample(SHORT_TURN_BYTES, time_ms), BYTES_MIN);
+        }
+        assert_eq!(sample(SHORT_TURN_BYTES, 20), BYTES_MIN, "it has queued");
+        assert!(sample(SHORT_TURN_BYTES, 2) > SHORT_TURN_BYTES);
+    }
 
     #[test]
     fn only_a_publisher_that_stays_below_the_bulk_volume_is_quiet() {
