@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 /// The short window holds what is stored in twice the log's shortest drain time, plus this.
-const DELAY_TARGET: Duration = Duration::from_micros(3_500);
+const DELAY_TARGET: Duration = Duration::from_micros(750);
 /// The most bytes of one read from a publisher that keeps within the short windows.
 ///
 /// The shortest drain time includes the work for one such turn, and the last turn exceeds the window. So

@@ -256,7 +256,7 @@ mod tests {
     fn the_short_window_keeps_the_disk_busy_and_its_queue_short() {
         // A near disk, a cloud volume, a slow disk and a distant leader.
         for (turn_steps, latency_steps, wait_ms_max) in
-            [(3, 5, 5), (10, 20, 8), (160, 30, 30), (5, 300, 40)]
+            [(3, 5, 3), (10, 20, 6), (160, 30, 30), (5, 300, 40)]
         {
             let (busy_percent, wait) = flood_beside_quiet(turn_steps, |_| latency_steps, 1);
             assert!(
