@@ -33,6 +33,8 @@ pub(super) struct ShortWindow {
     pub(super) bytes: u64,
     /// The shortest drain time, and when its measurement began.
     base_time: Option<(Duration, Duration)>,
+    /// Whether every sample since that measurement has enlarged the window.
+    is_opening: bool,
     /// Whether the window applied at the last tick.
     has_applied: bool,
 }
@@ -42,6 +44,7 @@ impl Default for ShortWindow {
         Self {
             bytes: BYTES_MIN,
             base_time: None,
+            is_opening: true,
             has_applied: false,
         }
     }
@@ -61,7 +64,13 @@ impl ShortWindow {
         }
         let factor = (2 * *base + DELAY_TARGET).div_duration_f64(time);
         let fitting = (bytes as f64 * factor.min(GROWTH_FACTOR)) as u64;
-        self.bytes = BYTES_MIN.max(self.bytes.midpoint(fitting));
+        // Smoothing would double the round trips in which a distant leader gets too little.
+        self.is_opening &= fitting > self.bytes;
+        self.bytes = if self.is_opening {
+            fitting
+        } else {
+            BYTES_MIN.max(self.bytes.midpoint(fitting))
+        };
     }
 
     /// Begins anew if the shortest drain time is out of date, or is that of a backlog without this bound.
@@ -111,6 +120,19 @@ impl PublishVolume {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_window_doubles_in_each_round_trip_until_writes_queue() {
+        let (mut window, time) = (ShortWindow::default(), Duration::from_millis(60));
+        for round in 0..=6 {
+            window.on_sample(window.bytes, time, round * time);
+        }
+        assert!(window.bytes >= BYTES_MIN << 6, "{window:?}");
+        window.on_sample(window.bytes, 3 * time, 9 * time);
+        let before = window.bytes;
+        window.on_sample(before, time, 10 * time);
+        assert!((before + 1..2 * before).contains(&window.bytes));
+    }
 
     #[test]
     fn one_slow_sample_does_not_become_the_shortest_drain_time() {
