@@ -14,13 +14,15 @@ const DELAY_TARGET: Duration = Duration::from_micros(750);
 /// The shortest drain time includes the work for one such turn, and the last turn exceeds the window. So
 /// a quiet publisher waits for about three turns, however short the delay target is.
 pub const SHORT_TURN_BYTES: u64 = 64 << 10;
-/// The window begins with this size, and never has less. It admits one turn at a time.
-pub(super) const BYTES_MIN: u64 = SHORT_TURN_BYTES / 2;
+/// The window's size while the shortest drain time is measured. It admits one turn at a time.
+pub(super) const PROBE_BYTES: u64 = SHORT_TURN_BYTES / 2;
+/// Afterwards it never has less, because on a busy node most of the delay is not that of its own bytes.
+const BYTES_MIN: u64 = 96 << 10;
 /// A sample counts as at most this multiple of its bytes, because a very short time is inexact.
 const GROWTH_FACTOR: f64 = 4.0;
 /// The shortest drain time is measured anew after this long, because the leader may have moved.
 const BASE_TIME_LIFETIME: Duration = Duration::from_secs(10);
-/// The window keeps its smallest size for this long while that time is measured. The first samples
+/// The window keeps the size for that measurement for this long. The first samples
 /// still compete with the deliveries of the backlog before them.
 const PROBE_TIME: Duration = Duration::from_millis(50);
 /// A publisher is a bulk publisher from this many bytes in a period on, and otherwise quiet.
@@ -42,7 +44,7 @@ pub(super) struct ShortWindow {
 impl Default for ShortWindow {
     fn default() -> Self {
         Self {
-            bytes: BYTES_MIN,
+            bytes: PROBE_BYTES,
             base_time: None,
             is_opening: true,
             has_applied: false,
@@ -66,11 +68,12 @@ impl ShortWindow {
         let fitting = (bytes as f64 * factor.min(GROWTH_FACTOR)) as u64;
         // Smoothing would double the round trips in which a distant leader gets too little.
         self.is_opening &= fitting > self.bytes;
-        self.bytes = if self.is_opening {
+        let bytes = if self.is_opening {
             fitting
         } else {
-            BYTES_MIN.max(self.bytes.midpoint(fitting))
+            self.bytes.midpoint(fitting)
         };
+        self.bytes = bytes.max(BYTES_MIN);
     }
 
     /// Begins anew if the shortest drain time is out of date, or is that of a backlog without this bound.
@@ -127,7 +130,7 @@ mod tests {
         for round in 0..=6 {
             window.on_sample(window.bytes, time, round * time);
         }
-        assert!(window.bytes >= BYTES_MIN << 6, "{window:?}");
+        assert!(window.bytes >= PROBE_BYTES << 6, "{window:?}");
         window.on_sample(window.bytes, 3 * time, 9 * time);
         let before = window.bytes;
         window.on_sample(before, time, 10 * time);
@@ -144,10 +147,10 @@ mod tests {
             window.bytes
         };
         for time_ms in [60, 20, 2, 20] {
-            assert_eq!(sample(SHORT_TURN_BYTES, time_ms), BYTES_MIN);
+            assert_eq!(sample(SHORT_TURN_BYTES, time_ms), PROBE_BYTES);
         }
-        assert_eq!(sample(SHORT_TURN_BYTES, 20), BYTES_MIN, "it has queued");
-        assert!(sample(SHORT_TURN_BYTES, 2) > SHORT_TURN_BYTES);
+        assert_eq!(sample(4 * BYTES_MIN, 20), BYTES_MIN, "it has queued");
+        assert!(sample(BYTES_MIN, 2) > BYTES_MIN);
     }
 
     #[test]

@@ -82,7 +82,7 @@ impl WriteWindow {
             None => self.drained,
         };
         // A sample ends with bytes that are staged now, or it would miss a part of their wait.
-        if self.staged >= timed_to + short_window::BYTES_MIN {
+        if self.staged >= timed_to + short_window::PROBE_BYTES {
             let (from, to, began) = (self.drained, self.staged, now());
             self.sample = Some(Sample { from, to, began });
         }
