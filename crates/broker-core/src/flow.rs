@@ -79,6 +79,8 @@ mod write_window;
 
 #[cfg(test)]
 mod example_tests;
+#[cfg(test)]
+mod pipeline_tests;
 
 pub use admission::{AdmissionRequest, can_admit, can_admit_commit, fair_share};
 pub use capacity::{CapacityLimits, Fullness, FullnessChange};
