@@ -79,6 +79,8 @@ mod write_window;
 
 #[cfg(test)]
 mod example_tests;
+#[cfg(test)]
+mod pipeline_tests;
 
 pub use admission::{AdmissionRequest, can_admit, can_admit_commit, fair_share};
 pub use capacity::{CapacityLimits, Fullness, FullnessChange};
@@ -102,7 +104,7 @@ pub use meter::SumMismatch;
 pub use meter::{Meter, Threshold};
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
-pub use short_window::PublishVolume;
+pub use short_window::{PublishVolume, SHORT_TURN_BYTES};
 pub use watermark::{effective_watermark, memory_ceiling};
 pub use write_throttle::{WriteDebt, WriterCount, journal_rate, throttled_rate};
 pub use write_window::{NodeLoad, WriteWindow};

@@ -8,13 +8,23 @@
 use std::time::Duration;
 
 /// The short window holds what is stored in twice the log's shortest drain time, plus this.
-const DELAY_TARGET: Duration = Duration::from_micros(3_500);
-/// The window begins with this size, and never has less.
-const BYTES_MIN: u64 = 64 << 10;
+const DELAY_TARGET: Duration = Duration::from_micros(750);
+/// The most bytes of one read from a publisher that keeps within the short windows.
+///
+/// The shortest drain time includes the work for one such turn, and the last turn exceeds the window. So
+/// a quiet publisher waits for about three turns, however short the delay target is.
+pub const SHORT_TURN_BYTES: u64 = 64 << 10;
+/// The window's size while the shortest drain time is measured. It admits one turn at a time.
+pub(super) const PROBE_BYTES: u64 = SHORT_TURN_BYTES / 2;
+/// Afterwards it never has less, because on a busy node most of the delay is not that of its own bytes.
+const BYTES_MIN: u64 = 96 << 10;
 /// A sample counts as at most this multiple of its bytes, because a very short time is inexact.
 const GROWTH_FACTOR: f64 = 4.0;
 /// The shortest drain time is measured anew after this long, because the leader may have moved.
 const BASE_TIME_LIFETIME: Duration = Duration::from_secs(10);
+/// The window keeps the size for that measurement for this long. The first samples
+/// still compete with the deliveries of the backlog before them.
+const PROBE_TIME: Duration = Duration::from_millis(50);
 /// A publisher is a bulk publisher from this many bytes in a period on, and otherwise quiet.
 const BULK_BYTES_PER_PERIOD: u64 = 400 << 10;
 /// A quiet publisher counts for this many periods.
@@ -25,6 +35,8 @@ pub(super) struct ShortWindow {
     pub(super) bytes: u64,
     /// The shortest drain time, and when its measurement began.
     base_time: Option<(Duration, Duration)>,
+    /// Whether every sample since that measurement has enlarged the window.
+    is_opening: bool,
     /// Whether the window applied at the last tick.
     has_applied: bool,
 }
@@ -32,8 +44,9 @@ pub(super) struct ShortWindow {
 impl Default for ShortWindow {
     fn default() -> Self {
         Self {
-            bytes: BYTES_MIN,
+            bytes: PROBE_BYTES,
             base_time: None,
+            is_opening: true,
             has_applied: false,
         }
     }
@@ -42,15 +55,25 @@ impl Default for ShortWindow {
 impl ShortWindow {
     /// Adapts the window to a backlog of `bytes` that has drained in `time`.
     pub(super) fn on_sample(&mut self, bytes: u64, time: Duration, now: Duration) {
-        let Some((base, _)) = &mut self.base_time else {
+        let Some((base, since)) = &mut self.base_time else {
             // This backlog may be from before the window, so the next one is timed at the smallest size.
             self.base_time = Some((time, now));
             return;
         };
         *base = time.min(*base);
+        if now < *since + PROBE_TIME {
+            return;
+        }
         let factor = (2 * *base + DELAY_TARGET).div_duration_f64(time);
         let fitting = (bytes as f64 * factor.min(GROWTH_FACTOR)) as u64;
-        self.bytes = BYTES_MIN.max(self.bytes.midpoint(fitting));
+        // Smoothing would double the round trips in which a distant leader gets too little.
+        self.is_opening &= fitting > self.bytes;
+        let bytes = if self.is_opening {
+            fitting
+        } else {
+            self.bytes.midpoint(fitting)
+        };
+        self.bytes = bytes.max(BYTES_MIN);
     }
 
     /// Begins anew if the shortest drain time is out of date, or is that of a backlog without this bound.
@@ -100,6 +123,35 @@ impl PublishVolume {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_window_doubles_in_each_round_trip_until_writes_queue() {
+        let (mut window, time) = (ShortWindow::default(), Duration::from_millis(60));
+        for round in 0..=6 {
+            window.on_sample(window.bytes, time, round * time);
+        }
+        assert!(window.bytes >= PROBE_BYTES << 6, "{window:?}");
+        window.on_sample(window.bytes, 3 * time, 9 * time);
+        let before = window.bytes;
+        window.on_sample(before, time, 10 * time);
+        assert!((before + 1..2 * before).contains(&window.bytes));
+    }
+
+    #[test]
+    fn one_slow_sample_does_not_become_the_shortest_drain_time() {
+        let (mut window, mut now) = (ShortWindow::default(), Duration::ZERO);
+        let mut sample = |bytes, time_ms| {
+            let time = Duration::from_millis(time_ms);
+            now += time;
+            window.on_sample(bytes, time, now);
+            window.bytes
+        };
+        for time_ms in [60, 20, 2, 20] {
+            assert_eq!(sample(SHORT_TURN_BYTES, time_ms), PROBE_BYTES);
+        }
+        assert_eq!(sample(4 * BYTES_MIN, 20), BYTES_MIN, "it has queued");
+        assert!(sample(BYTES_MIN, 2) > BYTES_MIN);
+    }
 
     #[test]
     fn only_a_publisher_that_stays_below_the_bulk_volume_is_quiet() {
