@@ -41,7 +41,7 @@ def parse_options() -> argparse.Namespace:
     add("--rabbitmq", type=Path, metavar="DIR", help="has rabbitmq-server, rabbitmqctl and epmd")
     add("--json", type=Path, default=Path("target/features.json"), metavar="FILE", help="results")
     add("--scale", type=float, default=1, help="multiplies every size; 0.02 only tries the rows")
-    add("--timeout", type=int, default=60, help="seconds for a row; a preparation gets twice that")
+    add("--timeout", type=int, default=60, help="seconds for most rows; twice that to prepare")
     add("--keep", type=Path, metavar="DIR", help="keep the data and the logs in this new directory")
     options = parser.parse_args()
     if min(options.scale, options.timeout) <= 0:

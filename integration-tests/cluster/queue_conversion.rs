@@ -1,7 +1,5 @@
 //! A classic queue becomes a quorum queue while the publishers and workers of client libraries run.
 
-mod large_backlog;
-
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -12,21 +10,16 @@ use serde_json::json;
 
 use crate::local_cluster::TestCluster;
 
-/// Returns `sluicectl queue convert` for this node.
-fn convert_command(node: &BrokerProcess, arguments: &[&str]) -> Command {
-    let url = format!("http://{}", node.management().expect("The HTTP API is on."));
-    let mut command = Command::new(built("sluicectl"));
-    command
-        .envs([("SLUICECTL_USER", "guest"), ("SLUICECTL_PASSWORD", "guest")])
-        .args(["--url", &url, "queue", "convert"])
-        .args(arguments);
-    command
-}
-
+/// Runs `sluicectl queue convert` against this node.
 #[track_caller]
 fn convert(node: &BrokerProcess, arguments: &[&str]) {
-    let output = convert_command(node, arguments).output();
-    let output = output.expect("sluicectl runs.");
+    let url = format!("http://{}", node.management().expect("The HTTP API is on."));
+    let output = Command::new(built("sluicectl"))
+        .envs([("SLUICECTL_USER", "guest"), ("SLUICECTL_PASSWORD", "guest")])
+        .args(["--url", &url, "queue", "convert"])
+        .args(arguments)
+        .output()
+        .expect("sluicectl runs.");
     assert!(output.status.success(), "{output:?}");
 }
 

@@ -42,6 +42,7 @@ class Delivery(NamedTuple):
     header: bytes
     # The first frame of the body.
     start: bytes
+    redelivered: bool
 
 
 def short_string(text: str) -> bytes:
@@ -192,7 +193,8 @@ class Client:
             _, part = await self.next_frame()
             missing, start = missing - len(part), start or part
             await asyncio.sleep(len(part) / bytes_per_second)
-        return Delivery(int.from_bytes(arguments[1 + arguments[0] :][:8]), header, start)
+        tag, redelivered = struct.unpack_from(">Q?", arguments, 1 + arguments[0])
+        return Delivery(tag, header, start, redelivered)
 
     async def set_prefetch(self, count: int) -> None:
         await self.call(BASIC_QOS, struct.pack(">IHB", 0, count, 0), BASIC_QOS_OK)

@@ -64,3 +64,9 @@ QUIET = bounded("quiet_wait_ms", "large", "at most", 50)
 PROMPT = bounded("seconds", "large", "at most", 2)
 SLOWDOWN = bounded("quiet_slowdown", "usual", "at most", 5)
 RATE_KEPT = bounded("import_rate_kept", "usual", "at least", 2 / 3)
+CONVERSION = (
+    bounded("publisher_pause_s", "large", "at most", 2),
+    bounded("consumer_pause_s", "large", "at most", 2),
+    bounded("memory_share", "large", "at most", 1),
+    bounded("extra_disk_share", "large", "at most", 1),
+)

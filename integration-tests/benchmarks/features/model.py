@@ -33,6 +33,10 @@ class Load:
     compare_large: bool = False
     # The round trip between the nodes.
     delay_ms: int = 0
+    # Whether it needs nodes without the files and the memory of earlier loads.
+    fresh: bool = False
+    # Multiplies the time limits.
+    patience: int = 1
 
     def key(self, row: Row) -> str:
         return f"{self.nodes}/{row.name}"

@@ -61,9 +61,12 @@ async def run_load(
     size = max(SIZE_MIN, round(load.size * options.scale))
     if run == "large" or (run == "rabbitmq" and load.compare_large):
         size *= 10
+    timeout = load.patience * options.timeout
+    if load.fresh:
+        await fleet.close()
     while pending:
         # The rows that a failure at this point belongs to.
-        affected, seconds = pending[:], 2 * options.timeout
+        affected, seconds = pending[:], 2 * timeout
         try:
             async with contextlib.AsyncExitStack() as resources:
                 broker = await fleet.broker_for(load)
@@ -75,7 +78,7 @@ async def run_load(
                     if load.prepare:
                         await load.prepare(trial)
                 while pending:
-                    affected, seconds = pending[:1], options.timeout
+                    affected, seconds = pending[:1], timeout
                     await measure(trial, pending[0], run, seconds)
                     del pending[0]
         # A mistake in one row must not stop the others either.

@@ -8,6 +8,7 @@ from .aims import GROWTH, QUIET, SPEED, Aim
 from .loads import (
     backlog,
     connections,
+    conversion,
     declarations,
     delivery,
     failures,
@@ -41,6 +42,14 @@ def single(
     return Load(nodes, size, [Row(name, step, wanted, core)])
 
 
+def redeclarations(size_per_round: int) -> list[Row]:
+    step = partial(declarations.redeclare, size_per_round=size_per_round)
+    return [
+        Row(f"redeclare-{kind}", partial(step, kind=kind), REDECLARED, core=True)
+        for kind in declarations.REDECLARATIONS
+    ]
+
+
 def on_any_nodes(nodes: int) -> list[Load]:
     """The loads that run on one node and on three."""
     row = partial(single, nodes)
@@ -50,16 +59,6 @@ def on_any_nodes(nodes: int) -> list[Load]:
         row("steady-1000", 3000, partial(rates.steady, rate=1000), steady, core=nodes > 1),
         row("idle", 1, partial(rates.idle, seconds=4), (SPEED, aims.MEMORY), core=nodes > 1),
         row("beside-import", 1000, rates.beside_import, (aims.SLOWDOWN,), core=True),
-        *(
-            row(
-                f"redeclare-{kind}",
-                200,
-                partial(declarations.redeclare, kind=kind),
-                REDECLARED,
-                core=True,
-            )
-            for kind in declarations.REDECLARATIONS
-        ),
         row("requeue", 2000, partial(failures.requeue, arguments={})),
         row("reject", 2000, partial(failures.reject, arguments={})),
         row(
@@ -67,6 +66,7 @@ def on_any_nodes(nodes: int) -> list[Load]:
         ),
         row("outage", 2000, failures.outage, ALONE),
         row("blocked-publishers", 2000, delivery.blocked_publishers),
+        row("blocked-unconfirmed", 2000, partial(delivery.blocked_publishers, confirms=False)),
         row("exclusive-queues", 30, partial(declarations.queue_churn, kind="exclusive")),
         row("rpc-direct", 200, partial(declarations.rpc, direct=True)),
         row("rpc-queue", 30, partial(declarations.rpc, direct=False)),
@@ -96,6 +96,11 @@ MESSAGES = [
     ONE_NODE("ack-timeouts", 50, failures.ack_timeouts),
     ONE_NODE("ttl", 2000, partial(failures.dropped, arguments={"x-message-ttl": 20}, kept=0)),
     ONE_NODE("drop-head", 2000, partial(failures.dropped, arguments={"x-max-length": 5}, kept=5)),
+    ONE_NODE("reject-publish-dlx", 2000, failures.refused, ALONE),
+    ONE_NODE("default-dead-letters", 2000, failures.unrouted, ALONE),
+    ONE_NODE("redrive-priorities", 2000, failures.redrive_priorities, ALONE),
+    ONE_NODE("timed-pause", 2000, delivery.timed_pause, ALONE),
+    ONE_NODE("large-tables", 1500, delivery.large_tables),
     ONE_NODE(
         "expiry", 10_000, partial(failures.mass_expiry, dead_lettered=False), COMPARED_BESIDE_QUIET
     ),
@@ -115,6 +120,7 @@ MESSAGES = [
     ONE_NODE("close-with-unacked", 2000, delivery.close_with_unacked),
     ONE_NODE("rollback", 2000, delivery.rollback, core=True),
     ONE_NODE("shovel", 2000, links.shovel),
+    ONE_NODE("shovel-from-exchange", 2000, links.shovel_from_exchange),
     ONE_NODE("federation", 2000, links.federation),
     Load(1, 102, [Row("message-1mib", rates.large_messages)], compare_large=True),
     Load(1, 6554, [Row("message-64mib", rates.large_messages, core=True)], compare_large=True),
@@ -133,6 +139,7 @@ ROUTING = [
         )
         for name, address in (("topic", routing.topic), ("headers", routing.headers))
     ),
+    ONE_NODE("unbind", 1000, routing.unbind),
     ONE_NODE(
         "consistent-hash",
         20,
@@ -157,6 +164,7 @@ ROUTING = [
 CONNECTIONS = [
     ONE_NODE("reconnect", 200, partial(connections.reconnect, secure=False)),
     ONE_NODE("reconnect-tls", 50, partial(connections.reconnect, secure=True)),
+    ONE_NODE("pbkdf2-logins", 10, connections.slow_logins, ALONE_BESIDE_QUIET),
     ONE_NODE("channel-churn", 500, connections.channel_churn),
     ONE_NODE("disconnect", 100, connections.disconnect),
     ONE_NODE("classic-queues", 30, partial(declarations.queue_churn, kind="classic")),
@@ -176,6 +184,7 @@ CONNECTIONS = [
                 ),
             ),
             Row("connections-list", partial(monitoring.listing, kind="connections")),
+            Row("connections-poll", monitoring.poll_connections),
             Row("connections-idle", partial(rates.idle, seconds=1)),
         ],
         connections.open_many,
@@ -184,12 +193,14 @@ CONNECTIONS = [
 ]
 
 QUEUES = [
+    ONE_NODE("max-wait", 100, monitoring.max_wait, ALONE),
     ONE_NODE("import-200", 200, topology.import_all, (SPEED,)),
     ONE_NODE("import", 1000, topology.import_all, IMPORTED, core=True),
     Load(
         1,
         1000,
         [
+            *redeclarations(size_per_round=5),
             Row("queues-poll", monitoring.poll_queues, core=True),
             Row("queues-overview", partial(monitoring.overview, kind="queues")),
             Row("queues-metrics", partial(monitoring.metrics, kind="queues")),
@@ -259,6 +270,7 @@ FILES = [
 
 SCANS = [
     Row("backlog-find", backlog.find, ALONE_BESIDE_QUIET, core=True),
+    Row("backlog-deaths", backlog.deaths, ALONE_BESIDE_QUIET),
     Row("backlog-discard", backlog.discard, ALONE_BESIDE_QUIET, core=True),
     Row("preview-move", backlog.preview_move, ALONE_BESIDE_QUIET),
     Row("preview-limit", backlog.preview_limit, ALONE_BESIDE_QUIET),
@@ -293,6 +305,7 @@ BACKLOGS = [
 ]
 
 CLUSTER = [
+    *(Load(3, 200, [row]) for row in redeclarations(size_per_round=1)),
     THREE_NODES(
         "redeclare-through-follower",
         200,
@@ -327,11 +340,27 @@ CLUSTER = [
         topology.create,
     ),
     Load(3, 10_000, [row for row in SCANS if row.core], backlog.dead_letters),
+    Load(3, 300, [Row("failover", delivery.failover, ALONE)], delivery.led_by_last_node),
     Load(
         3,
         3000,
         [Row("beside-import-30ms", rates.paced_import, (aims.RATE_KEPT,), core=True)],
         delay_ms=30,
+    ),
+]
+
+CONVERSIONS = [
+    ONE_NODE("convert-many", 20, conversion.by_pattern, ALONE_BESIDE_QUIET),
+    *(
+        Load(
+            nodes,
+            100_000,
+            [Row("convert", conversion.under_traffic, (*aims.CONVERSION, GROWTH, QUIET))],
+            conversion.limit_memory,
+            fresh=True,
+            patience=5,
+        )
+        for nodes in (1, 3)
     ),
 ]
 
@@ -345,5 +374,5 @@ LOADS = [
     *BACKLOGS,
     *on_any_nodes(3),
     *CLUSTER,
-    ONE_NODE("convert", 20_000, backlog.convert, ALONE_BESIDE_QUIET),
+    *CONVERSIONS,
 ]

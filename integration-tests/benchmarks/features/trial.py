@@ -70,6 +70,7 @@ class Trial:
     # These two belong to the current row.
     has_quiet_publisher: bool = False
     sample: Sample = field(default_factory=dict)
+    _cpu_readings: dict[int, float] = field(default_factory=dict)
 
     @property
     def is_sluicemq(self) -> bool:
@@ -112,8 +113,11 @@ class Trial:
         return report
 
     def _cpu_seconds(self) -> float:
-        nodes = self.broker.nodes.values()
-        return sum(node.cpu_seconds() for node in nodes if node.process.returncode is None)
+        """A node that has ended keeps its last reading."""
+        for node in self.broker.nodes.values():
+            if node.process.returncode is None:
+                self._cpu_readings[node.process.pid] = node.cpu_seconds()
+        return sum(self._cpu_readings.values())
 
     async def _busy_share(self, seconds: float) -> float:
         """Return the share of a core that the nodes take in this time."""

@@ -4,7 +4,7 @@ import json
 
 from benchmark_kit import client as amqp
 
-from ..trial import Trial, expect, until
+from ..trial import Trial, expect
 from . import clients
 from .declarations import delete_queue
 
@@ -13,10 +13,11 @@ DEAD_LETTER = json.dumps(
     {"x-death": [{**DEATH, "routing-keys": ["origin"]}]}, separators=(",", ":")
 )
 PEEKED = 100
+DEATHS_EXAMINED = 10_000
 
 
-async def fill(trial: Trial, kind: str = "quorum", flags: str = "") -> None:
-    flags += f" --queue backlog --queue-type {kind} --messages {trial.size} --size 1000"
+async def fill(trial: Trial, flags: str = "") -> None:
+    flags += f" --queue backlog --queue-type quorum --messages {trial.size} --size 1000"
     report = await trial.perf(f"{flags} --consumers 0 --confirm-window 2000 --write-batch 100")
     expect("the confirmed messages", report["confirmed"], trial.size)
 
@@ -42,6 +43,13 @@ async def discard(trial: Trial) -> None:
     async with trial.timed(trial.size):
         outcome = await trial.ctl("discard backlog --header for=discard")
     expect("the discarded messages", outcome["discarded"], 1)
+
+
+async def deaths(trial: Trial) -> None:
+    count = min(DEATHS_EXAMINED, trial.size)
+    async with trial.timed(count):
+        summary = await trial.api("GET", f"queues/{trial.vhost}/backlog/deaths")
+    expect("the dead letters", summary["dead_letters"], count)
 
 
 async def preview_move(trial: Trial) -> None:
@@ -112,16 +120,3 @@ async def delete(trial: Trial) -> None:
     async with trial.timed(trial.size):
         deleted = await delete_queue(client, "backlog")
     expect("the deleted messages", deleted, trial.size)
-
-
-async def convert(trial: Trial) -> None:
-    """Turn a classic queue into a quorum queue."""
-
-    async def is_converted() -> bool:
-        return bool((await trial.api("GET", f"queues/{trial.vhost}/backlog"))["type"] == "quorum")
-
-    await fill(trial, "classic")
-    async with trial.timed(trial.size):
-        await trial.ctl("queue convert backlog")
-        await until(is_converted)
-    expect("the messages", await clients.ready(await trial.connect(), "backlog"), trial.size)

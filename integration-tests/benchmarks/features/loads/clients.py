@@ -25,6 +25,11 @@ def numbered(key: str, count: int, exchange: str = "") -> list[bytes]:
     return [amqp.publish_frames(key, None, body(nth), exchange) for nth in range(count)]
 
 
+def prioritised(key: str, count: int) -> list[bytes]:
+    """Like `numbered`, with the priorities 1 to 9 in turn."""
+    return [amqp.publish_frames(key, None, body(nth), priority=1 + nth % 9) for nth in range(count)]
+
+
 async def send(client: Client, messages: Sequence[bytes]) -> None:
     """Publish with one write for each message, as client libraries do, until all are confirmed."""
     for first in range(0, len(messages), WINDOW):
@@ -32,6 +37,12 @@ async def send(client: Client, messages: Sequence[bytes]) -> None:
         for message in window:
             client.writer.write(message)
         expect("nacks", len(await client.confirms([""] * len(window))), 0)
+
+
+async def send_unconfirmed(client: Client, messages: Sequence[bytes]) -> None:
+    for message in messages:
+        client.writer.write(message)
+        await client.writer.drain()
 
 
 async def filled(trial: Trial, queue: str, arguments: Fields | None = None) -> Client:

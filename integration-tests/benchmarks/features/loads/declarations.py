@@ -17,19 +17,20 @@ REDECLARATIONS = {
 }
 
 
-async def redeclare(trial: Trial, kind: str, node: int = 0) -> None:
+async def redeclare(trial: Trial, kind: str, node: int = 0, size_per_round: int = 1) -> None:
     """Repeat a declaration before each publish, without confirms."""
-    first = await trial.connect()
+    first, rounds = await trial.connect(), trial.size // size_per_round
     for method, arguments in REDECLARATIONS.values():
         await first.request(method, arguments)
     client = await trial.connect(node)
     await clients.close_channel(client)
-    messages = clients.numbered("jobs", trial.size, "routes")
-    async with trial.timed(trial.size):
+    messages = clients.numbered("jobs", rounds, "routes")
+    async with trial.timed(rounds):
         for message in messages:
             await client.request(*REDECLARATIONS[kind])
             client.writer.write(message)
-        await clients.await_ready(client, "jobs", trial.size)
+        await clients.await_ready(client, "jobs", rounds)
+    await delete_queue(first, "jobs")
 
 
 async def delete_queue(client: Client, queue: str) -> int:

@@ -12,16 +12,15 @@ from . import clients
 MULTIPLE = 1
 PUBLISHERS = 10
 GROUPS = 100
+TABLES = 100
+LEADER = 2
 
 
 async def priorities(trial: Trial) -> None:
     client = await trial.connect()
     await client.declare("jobs")
     numbers = range(trial.size)
-    messages = [
-        amqp.publish_frames("jobs", None, clients.body(nth), priority=1 + nth % 9)
-        for nth in numbers
-    ]
+    messages = clients.prioritised("jobs", trial.size)
     async with trial.timed(trial.size):
         await clients.send(client, messages)
         await clients.subscribe(client, "jobs")
@@ -69,7 +68,7 @@ async def delayed_exchange(trial: Trial) -> None:
         await clients.drain(client, "jobs", range(trial.size))
 
 
-async def blocked_publishers(trial: Trial) -> None:
+async def blocked_publishers(trial: Trial, *, confirms: bool = True) -> None:
     """SluiceMQ's publishers meet a small capacity. RabbitMQ has none, and does not block them."""
     consumer = await trial.connect()
     await consumer.declare("jobs")
@@ -77,10 +76,11 @@ async def blocked_publishers(trial: Trial) -> None:
         await clients.set_policy(trial, "jobs", {"capacity-messages": 100})
     publishers = [await trial.connect(nth) for nth in range(PUBLISHERS)]
     messages = clients.numbered("jobs", trial.size)
+    if not confirms:
+        await asyncio.gather(*map(clients.close_channel, publishers))
+    send = clients.send if confirms else clients.send_unconfirmed
     async with trial.timed(trial.size):
-        sending = (
-            clients.send(each, messages[at::PUBLISHERS]) for at, each in enumerate(publishers)
-        )
+        sending = (send(each, messages[at::PUBLISHERS]) for at, each in enumerate(publishers))
         await asyncio.gather(clients.drain(consumer, "jobs", range(trial.size)), *sending)
 
 
@@ -139,3 +139,42 @@ async def rollback(trial: Trial) -> None:
             await client.request(amqp.TX_ROLLBACK, b"")
     await clients.close_channel(client)
     await clients.await_ready(client, "jobs", trial.size)
+
+
+async def timed_pause(trial: Trial) -> None:
+    """A pause ends by itself, and the consumer then gets the backlog."""
+    client = await clients.filled(trial, "jobs")
+    await trial.ctl("queue pause jobs --for 1s")
+    async with trial.timed(trial.size):
+        await clients.drain(client, "jobs", range(trial.size))
+
+
+async def large_tables(trial: Trial) -> None:
+    """The size counts the headers of each message."""
+    client = await trial.connect()
+    await client.declare("jobs")
+    headers = {f"{nth:x}": True for nth in range(trial.size)}
+    messages = [amqp.publish_frames("jobs", headers, clients.body(nth)) for nth in range(TABLES)]
+    async with trial.timed(TABLES):
+        await clients.send(client, messages)
+        await clients.drain(client, "jobs", range(TABLES))
+
+
+async def led_by_last_node(trial: Trial) -> None:
+    await (await trial.connect()).declare("jobs")
+    await trial.broker.wait_for_replicas()
+    await trial.broker.transfer_leaders(trial.vhost, ["jobs"], LEADER)
+
+
+async def failover(trial: Trial) -> None:
+    """The size counts the consumers on another node, which go on when the leader is killed."""
+    publisher, worker = await trial.connect(), await trial.connect(1)
+    for _ in range(trial.size):
+        await clients.subscribe(worker, "jobs", 1)
+    messages = clients.numbered("jobs", trial.size)
+    async with trial.timed(trial.size):
+        await trial.broker.kill(LEADER)
+        await clients.send(publisher, messages)
+        # Each consumer has room for one, so all of them are attached again.
+        numbers = [clients.number_of(await worker.delivery()) for _ in messages]
+    expect("the messages", sorted(numbers), list(range(trial.size)))

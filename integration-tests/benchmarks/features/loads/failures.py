@@ -6,7 +6,7 @@ import contextlib
 from benchmark_kit import client as amqp
 from benchmark_kit.client import Client, Fields
 
-from ..trial import Trial, expect
+from ..trial import Trial, expect, until
 from . import clients
 
 DEAD_LETTERS: Fields = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
@@ -14,6 +14,7 @@ AT_LEAST_ONCE: Fields = {"x-dead-letter-strategy": "at-least-once", "x-overflow"
 DELAYED_RETRY: Fields = {"x-delayed-retry-type": "all", "x-delayed-retry-min": 20}
 REJECT_REQUEUES, NACK_REQUEUES = 1, 2
 OUTAGE_SECONDS = 0.5
+DEFAULT_DEAD_LETTERS = "sluicemq.dead-letters"
 
 
 async def jobs(trial: Trial, arguments: Fields) -> Client:
@@ -146,3 +147,51 @@ async def mass_expiry(trial: Trial, *, dead_lettered: bool) -> None:
         await client.request(amqp.BASIC_GET, amqp.names("jobs") + b"\x01")
         await clients.await_ready(client, "jobs", 0)
         await clients.await_ready(client, "dead", trial.size if dead_lettered else 0)
+
+
+async def refused(trial: Trial) -> None:
+    """A full queue refuses what is published, and dead-letters it."""
+    client = await trial.connect()
+    await client.declare("dead")
+    await client.declare(
+        "jobs", {**DEAD_LETTERS, "x-max-length": 1, "x-overflow": "reject-publish-dlx"}
+    )
+    await clients.send(client, clients.numbered("jobs", 1))
+    batches = [["jobs"] * (trial.size // 10)] * 10
+    async with trial.timed(trial.size):
+        nacks = sum([len(await client.publish_once(batch)) for batch in batches])
+        await clients.await_ready(client, "dead", nacks)
+    queued = await clients.ready(client, "jobs")
+    expect("the nacked and the queued", nacks + queued, sum(map(len, batches)) + 1)
+
+
+async def unrouted(trial: Trial) -> None:
+    """The dead letters of a classic queue reach no queue, so the default one keeps them."""
+    client = await trial.connect()
+    await client.declare("jobs", {**DEAD_LETTERS, "x-queue-type": "classic", "x-max-length": 1})
+    messages = clients.numbered("jobs", trial.size + 1)
+
+    async def default_queue_exists() -> bool:
+        queues = await trial.api("GET", f"queues/{trial.vhost}?disable_stats=true&columns=name")
+        return any(each["name"] == DEFAULT_DEAD_LETTERS for each in queues)
+
+    async with trial.timed(trial.size):
+        await clients.send(client, messages)
+        await until(default_queue_exists)
+        await clients.await_ready(client, DEFAULT_DEAD_LETTERS, trial.size)
+
+
+async def redrive_priorities(trial: Trial) -> None:
+    """Dead letters of nine priorities return to their queue."""
+    client = await trial.connect()
+    await client.declare("dead")
+    await client.declare("jobs", DEAD_LETTERS)
+    await clients.send(client, clients.prioritised("jobs", trial.size))
+    await clients.subscribe(client, "jobs")
+    for _ in range(trial.size):
+        client.settle(amqp.BASIC_REJECT, (await client.delivery()).tag)
+    await clients.expect_empty(client, "jobs")
+    await clients.await_ready(client, "dead", trial.size)
+    async with trial.timed(trial.size):
+        await trial.ctl("redrive dead")
+    await clients.drain(client, "jobs", range(trial.size))

@@ -1,6 +1,6 @@
 """Shovels and federation, which connect to their own broker. The size counts messages."""
 
-from ..trial import Trial
+from ..trial import Trial, until
 from . import clients
 
 
@@ -26,3 +26,20 @@ async def federation(trial: Trial) -> None:
         await clients.set_policy(trial, "target", {"federation-upstream": "link"})
         await clients.drain(client, "target", range(trial.size))
     await trial.api("DELETE", path)
+
+
+async def shovel_from_exchange(trial: Trial) -> None:
+    """The messages pass through the shovel's buffer."""
+    client = await trial.connect()
+    await client.declare("target")
+    ends = {"src-uri": trial.uri(), "src-exchange": "amq.direct", "src-exchange-key": "jobs"}
+    ends |= {"dest-uri": trial.uri(), "dest-queue": "target"}
+    path = f"parameters/shovel/{trial.vhost}/link"
+    await trial.api("PUT", path, {"value": ends})
+    await until(lambda: trial.api("GET", f"exchanges/{trial.vhost}/amq.direct/bindings/source"))
+    messages = clients.numbered("jobs", trial.size, "amq.direct")
+    async with trial.timed(trial.size):
+        await clients.send(client, messages)
+        await clients.await_ready(client, "target", trial.size)
+    await trial.api("DELETE", path)
+    await clients.drain(client, "target", range(trial.size))

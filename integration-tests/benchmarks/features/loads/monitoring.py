@@ -1,8 +1,12 @@
 """What dashboards and operators read. The size counts the queues or connections that exist."""
 
 import re
+from urllib.parse import quote
 
-from ..trial import Trial, expect
+from benchmark_kit.client import Client
+
+from ..trial import Trial, expect, until
+from . import clients
 
 # Short requests are repeated, so that the broker's background work matters little.
 REPEATS = 10
@@ -48,6 +52,33 @@ async def poll_queues(trial: Trial) -> None:
             expect(
                 "the queue", (await trial.api("GET", f"queues/{trial.vhost}/{name}"))["name"], name
             )
+
+
+async def poll_connections(trial: Trial) -> None:
+    """Ask for every fifth connection by its name."""
+    names = [each["name"] for each in await trial.api("GET", "connections?columns=name")][::5]
+    async with trial.timed(len(names)):
+        for name in names:
+            found = await trial.api("GET", f"connections/{quote(name, safe='')}")
+            expect("the connection", found["name"], name)
+
+
+async def max_wait(trial: Trial) -> None:
+    """Each queue has a message that becomes late, and is reported."""
+
+    async def add(client: Client, nth: int) -> None:
+        await client.declare(f"q-{nth}", {"x-max-wait": 1000})
+        await clients.send(client, clients.numbered(f"q-{nth}", 1))
+
+    async def all_are_late() -> bool:
+        problems = await trial.api("GET", f"problems?vhost={trial.vhost}")
+        # The list is cut off, but begins with the problems of nodes.
+        others = sum(each["kind"] != "max-wait-exceeded" for each in problems["items"])
+        return bool(problems["total"] - others == trial.size)
+
+    await clients.in_parallel(trial, trial.size, add)
+    async with trial.timed(trial.size):
+        await until(all_are_late)
 
 
 async def ctl_list(trial: Trial) -> None:

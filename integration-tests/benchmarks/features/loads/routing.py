@@ -65,6 +65,20 @@ async def delete_exchange(trial: Trial, queues: int) -> None:
     expect("the bindings left", sum(each["source"] == "routes" for each in left), 0)
 
 
+async def unbind(trial: Trial) -> None:
+    """Remove all bindings of one queue, one by one."""
+    await bound(trial, topic)
+
+    async def remove(client: Client, nth: int) -> None:
+        arguments = amqp.names("jobs", "routes", f"{topic(nth)[0]}.#") + amqp.table({})
+        await client.request(amqp.QUEUE_UNBIND, arguments)
+
+    async with trial.timed(trial.size):
+        await clients.in_parallel(trial, trial.size, remove)
+    left = await trial.api("GET", f"exchanges/{trial.vhost}/routes/bindings/source")
+    expect("the bindings left", left, [])
+
+
 async def spread(trial: Trial, kind: str, messages_per_queue: int) -> None:
     """Each binding has a queue of its own. An operation is one stored copy."""
     client = await trial.connect()
