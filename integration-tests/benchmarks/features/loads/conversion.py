@@ -135,7 +135,9 @@ async def under_traffic(trial: Trial) -> None:
         stop_publisher.set()
 
     memory_mib = max(node.memory_mib("VmHWM") for node in trial.broker.nodes.values())
-    backlog_mib, extra_mib = filled_mib - empty_mib, sampling.result() - filled_mib
+    # A tiny backlog fits into what the empty journal had allocated.
+    backlog_mib = max(filled_mib - empty_mib, trial.size * BODY_BYTES / (1 << 20))
+    extra_mib = sampling.result() - filled_mib
     trial.sample.update(
         publisher_pause_s=publishing.result(),
         consumer_pause_s=consuming.result(),
