@@ -14,7 +14,7 @@ use crate::replication::replica_call::MessageKey;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Presence {
     Live,
-    /// Its removal is not committed, or the member does not have its queue.
+    /// Its removal is not committed, or the member does not have its queue, or has it as a conversion's copy.
     Leaving,
     /// The member's checkpoint or log has its removal.
     Removed,
@@ -40,7 +40,9 @@ fn find_in_queue(
     group: GroupId,
     keys: &[MessageKey],
 ) -> Option<Vec<Presence>> {
-    let queue = context.queue(keys.first()?.0)?;
+    // The home of a conversion removes messages from its replica of the copy before that is committed.
+    let queue = context.queue(keys.first()?.0);
+    let queue = queue.filter(|queue| !queue.is_copy())?;
     let mut found = queue.with_state(|state| {
         let mut found =
             Vec::from_iter(
