@@ -405,7 +405,7 @@ impl Timeline {
     }
 
     /// Returns how many consumers of the queue its leader may know at some point of this time. It
-    /// knows one that a fault has hit until the cluster has recovered.
+    /// knows one that a fault has hit until its node has recovered, and has had the time to report.
     pub(super) fn possible_consumers(&self, queue: Queue, time: Range<Duration>) -> usize {
         let role = format!("consumer of {}", queue.name());
         let consumers = self.connections.values().filter(|own| own.role == role);
@@ -417,7 +417,7 @@ impl Timeline {
                 .filter(|fault| fault.time.contains(&ended));
             let forgotten = faults.filter(|fault| fault.nodes.contains(&own.node));
             let forgotten = forgotten.map(|fault| fault.time.end).max();
-            let end = forgotten.unwrap_or(ended.saturating_add(CLOSE_TIME));
+            let end = forgotten.unwrap_or(ended).saturating_add(CLOSE_TIME);
             overlap(&(own.opened..end), &time)
         };
         consumers.filter(is_known).count()

@@ -45,8 +45,15 @@ pub(super) fn compare_members(
                 format!("m{message} of {name} is unacknowledged, although no client holds it");
             return Err((Check::StuckDelivery, text));
         }
+        let home = || history::read(|records| ClassicHome::of(records, *queue));
+        let is_damaged_classic = || {
+            let home = home();
+            home.is_damaged && home.node.is_some()
+        };
         match contents.iter().find_map(|own| own.queues.get(name)) {
             Some(messages) if messages.is_empty() => {}
+            // A classic queue has no replica to repair a message from, and keeps it for an operator.
+            Some(left) if left.iter().all(Option::is_none) && is_damaged_classic() => {}
             Some(left) => {
                 return Err(not_live(format!(
                     "{name} still holds {}",
@@ -56,8 +63,7 @@ pub(super) fn compare_members(
             // It is created on first use. If it is needed and missing, messages are lost.
             None if *queue == Queue::DefaultDeadLetters => {}
             None if queue.may_be_absent() => {}
-            None if *queue == Queue::Converted
-                && history::read(|records| ClassicHome::of(records, *queue).is_forgotten) => {}
+            None if *queue == Queue::Converted && home().is_forgotten => {}
             None => return Err(not_live(format!("no node has the queue {name}"))),
         }
     }
