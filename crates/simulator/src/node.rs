@@ -12,8 +12,8 @@ use broker::{Broker, BrokerOptions, ClusterMember, ClusterOptions, ClusterSecret
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
-pub(crate) use self::process::is_stopping;
 use self::process::{Control, Phase};
+pub(crate) use self::process::{has_stopped_waiting, is_stopping};
 pub(crate) use self::restore::restored_image;
 use crate::environment::disk::{DiskImage, SimulatedDisk};
 use crate::environment::network::{HostState, SimulatedNetwork, address_of};

@@ -16,7 +16,7 @@ use crate::environment::network::address_of;
 use crate::environment::scheduler::{current_node, now};
 use crate::environment::shared::Shared;
 use crate::history::{self, Check, ConnectionId, Event, Incarnation, MessageId, Step};
-use crate::node::is_stopping;
+use crate::node::{has_stopped_waiting, is_stopping};
 use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
 use crate::queues::VHOST;
 use crate::queues::{Counting, EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
@@ -665,7 +665,8 @@ impl Connection {
                 self.fail(refusal);
             }
             let closed = self.channel.close_for_client().await;
-            if closed.is_ok() {
+            // A node that closes a connection keeps its acks only for as long as it waits for it.
+            if closed.is_ok() && (is_by_client || !has_stopped_waiting(current_node())) {
                 history::record(Event::Closed(self.id));
             }
             // A connection that the broker has closed gets no answer, and waits for none.

@@ -1,6 +1,6 @@
 //! What the `sluicemq` program does, from its start to its exit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,12 +31,17 @@ const CONSENT_AFTER: Duration = Duration::from_secs(10);
 /// A `storage.store_limit` that a few messages reach.
 const SMALL_STORE_LIMIT: u64 = 4 << 10;
 
-/// The nodes whose process has begun an orderly stop.
-static STOPPING: Shared<BTreeSet<u64>> = Shared::new(BTreeSet::new());
+/// The nodes whose process has begun an orderly stop, and whether each has stopped waiting for its connections.
+static STOPPING: Shared<BTreeMap<u64, bool>> = Shared::new(BTreeMap::new());
 
 /// Returns whether the node has closed its listeners.
 pub(crate) fn is_stopping(node: u64) -> bool {
-    STOPPING.with(|nodes| nodes.contains(&node))
+    STOPPING.with(|nodes| nodes.contains_key(&node))
+}
+
+/// Returns whether the node's stop has gone on without the connections that are still open.
+pub(crate) fn has_stopped_waiting(node: u64) -> bool {
+    STOPPING.with(|nodes| nodes.get(&node) == Some(&true))
 }
 
 #[derive(Default)]
@@ -222,7 +227,7 @@ impl Process {
 
     async fn stop(&self, broker: &Broker, links: Option<Bridges>) -> Result<(), String> {
         self.set_phase(Phase::Stopping);
-        STOPPING.with(|nodes| nodes.insert(self.number));
+        STOPPING.with(|nodes| nodes.insert(self.number, false));
         history::record(Event::Stopping(self.number));
         broker.stop_deliveries();
         if let Some(links) = links {
@@ -231,6 +236,7 @@ impl Process {
         let reason = "shutdown".into();
         broker.close_connections(Refusal::ClosedByOperator { reason });
         tokio::time::sleep(CLOSE_TIME).await;
+        STOPPING.with(|nodes| nodes.insert(self.number, true));
         broker.shutdown().await.map_err(|error| error.to_string())?;
         history::record(Event::Stopped(self.number));
         Ok(())
