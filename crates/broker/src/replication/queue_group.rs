@@ -168,7 +168,7 @@ impl ReplicatedGroup {
         // The lease must be held before the queues are looked up.
         let is_unleased = !replication.lease.is_up_to_date();
         if entry.forwarded {
-            apply_previous_leader_commands(replication, entry);
+            apply_previous_leader_commands(replication, self.stream(), entry);
         }
         let answer = replication
             .local
@@ -474,8 +474,27 @@ impl Leadership for RaftGroup<ReplicatedGroup> {
 /// Applies the removals and requeues in a batch from another node. They are the previous leader's
 /// last decisions, which that node forwards after stepping down, or the corrections of a
 /// conversion's copy.
-fn apply_previous_leader_commands(replication: &Replication, batch: &CommittedEntry) {
+fn apply_previous_leader_commands(
+    replication: &Replication,
+    stream: LogStreamId,
+    batch: &CommittedEntry,
+) {
     let engine = &replication.local.engine;
+    // A leader that lags in the metadata may not know a copy yet. It then keeps the batch, as a follower does.
+    let find_or_keep = |queue: QueueId| {
+        engine.context.queue(queue).or_else(|| {
+            let record = ReplayedRecord {
+                at: batch.at?,
+                stream,
+                index: batch.index,
+                payload: batch.payload.clone(),
+            };
+            engine
+                .journal_index
+                .record(batch.at, stream, batch.index, queue);
+            replication.early_batches.keep(engine, queue, &record)
+        })
+    };
     for command in BatchCommands::of(&batch.payload)
         .into_iter()
         .flatten()
@@ -489,7 +508,7 @@ fn apply_previous_leader_commands(replication: &Replication, batch: &CommittedEn
             } => {
                 let entries = entries.iter().filter(|entry| *entry <= ENTRY_ID_MAX);
                 let (queue, entries) = (QueueId(queue), entries.map(EntryId));
-                if let Some(copy) = engine.context.queue(queue).filter(|queue| queue.is_copy()) {
+                if let Some(copy) = find_or_keep(queue).filter(|queue| queue.is_copy()) {
                     // The source has counted these removals.
                     let removals = Vec::from_iter(entries.map(|id| (id, Correction::Removed)));
                     if let Err(error) = copy.correct(&engine.context, &removals) {
@@ -506,7 +525,7 @@ fn apply_previous_leader_commands(replication: &Replication, batch: &CommittedEn
                 entry,
                 delivery_state: counted,
             } => {
-                if let Some(queue) = replication.local.context().queue(QueueId(queue)) {
+                if let Some(queue) = find_or_keep(QueueId(queue)) {
                     replication.local.engine.with_queue(&queue, |deferred| {
                         queue.restore_returned(
                             replication.local.context(),
