@@ -486,7 +486,7 @@ impl Engine {
     /// Keeps a batch for a queue that is not declared yet. In a cluster, a declaration comes
     /// through the metadata group and may arrive after the queue's first messages. Returns the
     /// queue if it has been declared in the meantime.
-    fn defer_batch(
+    pub(crate) fn defer_batch(
         &self,
         stream: LogStreamId,
         entry: &CommittedEntry,

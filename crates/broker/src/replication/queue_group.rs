@@ -482,18 +482,8 @@ fn apply_previous_leader_commands(
     let engine = &replication.local.engine;
     // A leader that lags in the metadata may not know a copy yet. It then keeps the batch, as a follower does.
     let find_or_keep = |queue: QueueId| {
-        engine.context.queue(queue).or_else(|| {
-            let record = ReplayedRecord {
-                at: batch.at?,
-                stream,
-                index: batch.index,
-                payload: batch.payload.clone(),
-            };
-            engine
-                .journal_index
-                .record(batch.at, stream, batch.index, queue);
-            replication.early_batches.keep(engine, queue, &record)
-        })
+        let known = engine.context.queue(queue);
+        known.or_else(|| engine.defer_batch(stream, batch, queue))
     };
     for command in BatchCommands::of(&batch.payload)
         .into_iter()
