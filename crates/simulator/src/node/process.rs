@@ -31,8 +31,15 @@ const CONSENT_AFTER: Duration = Duration::from_secs(10);
 /// A `storage.store_limit` that a few messages reach.
 const SMALL_STORE_LIMIT: u64 = 4 << 10;
 
-/// The nodes whose process has begun an orderly stop, and whether each has stopped waiting for its connections.
-static STOPPING: Shared<BTreeMap<u64, bool>> = Shared::new(BTreeMap::new());
+/// How far an orderly stop has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StopStage {
+    ClosingConnections,
+    ShuttingDown,
+}
+
+/// The nodes whose process has begun an orderly stop.
+static STOPPING: Shared<BTreeMap<u64, StopStage>> = Shared::new(BTreeMap::new());
 
 /// Returns whether the node has closed its listeners.
 pub(crate) fn is_stopping(node: u64) -> bool {
@@ -41,7 +48,7 @@ pub(crate) fn is_stopping(node: u64) -> bool {
 
 /// Returns whether the node's stop has gone on without the connections that are still open.
 pub(crate) fn has_stopped_waiting(node: u64) -> bool {
-    STOPPING.with(|nodes| nodes.get(&node) == Some(&true))
+    STOPPING.with(|nodes| nodes.get(&node) == Some(&StopStage::ShuttingDown))
 }
 
 #[derive(Default)]
@@ -227,7 +234,7 @@ impl Process {
 
     async fn stop(&self, broker: &Broker, links: Option<Bridges>) -> Result<(), String> {
         self.set_phase(Phase::Stopping);
-        STOPPING.with(|nodes| nodes.insert(self.number, false));
+        STOPPING.with(|nodes| nodes.insert(self.number, StopStage::ClosingConnections));
         history::record(Event::Stopping(self.number));
         broker.stop_deliveries();
         if let Some(links) = links {
@@ -236,7 +243,7 @@ impl Process {
         let reason = "shutdown".into();
         broker.close_connections(Refusal::ClosedByOperator { reason });
         tokio::time::sleep(CLOSE_TIME).await;
-        STOPPING.with(|nodes| nodes.insert(self.number, true));
+        STOPPING.with(|nodes| nodes.insert(self.number, StopStage::ShuttingDown));
         broker.shutdown().await.map_err(|error| error.to_string())?;
         history::record(Event::Stopped(self.number));
         Ok(())
