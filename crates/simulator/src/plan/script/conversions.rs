@@ -86,44 +86,74 @@ fn worker_on_crashing_home() -> Script {
     script
 }
 
+/// Moves the leadership of the metadata and of the queues' group to `successor`, by draining the two other nodes.
+fn hand_over(successor: Machine, third: Machine) -> [Instruction; 8] {
+    [
+        Begin(Fault::Drain(third)),
+        Wait(Duration::from_secs(1)),
+        Begin(Fault::Drain(LEADER)),
+        Expect(Follows(third, successor)),
+        Wait(Duration::from_secs(2)),
+        End(Fault::Drain(third)),
+        End(Fault::Drain(LEADER)),
+        Wait(Duration::from_secs(1)),
+    ]
+}
+
 /// The home hands two messages back to a node that misses the switch, and restarts before it gets two more.
 fn session_ends_before_switch() -> Script {
     let lag = Fault::Network(Shape::Links(vec![(OTHER, CLIENT)]), LinkFault::Drop);
-    Script::new(
-        "session-ends-before-switch",
-        Converted,
-        &[
-            // This leaves the metadata to the third node.
-            Begin(Fault::Drain(CLIENT)),
-            Wait(Duration::from_secs(1)),
-            Begin(Fault::Drain(LEADER)),
-            Expect(Follows(CLIENT, OTHER)),
-            Wait(Duration::from_secs(2)),
-            End(Fault::Drain(CLIENT)),
-            End(Fault::Drain(LEADER)),
-            Wait(Duration::from_secs(1)),
-            Begin(slow(LEADER)),
-            Begin(slow(OTHER)),
-            Do(CLIENT, Convert),
-            ExpectWithin(RETRY_TIME, Conversion(LEADER, Some(Sealed))),
-            Expect(Conversion(CLIENT, Some(Sealed))),
-            Do(CLIENT, PublishPlain(2)),
-            Begin(lag.clone()),
-            End(slow(LEADER)),
-            End(slow(OTHER)),
-            Expect(IsQuorum(LEADER)),
-            Wait(Duration::from_millis(100)),
-            Begin(Fault::Kill(LEADER)),
-            Do(CLIENT, PublishPlain(2)),
-            Expect(Conversion(CLIENT, Some(Sealed))),
-            End(Fault::Kill(LEADER)),
-            Wait(Duration::from_secs(3)),
-            End(lag),
-            ExpectWithin(RETRY_TIME, IsQuorum(CLIENT)),
-            Do(CLIENT, PublishPlain(2)),
-            ExpectWithin(RETRY_TIME, Arrivals(6)),
-        ],
-    )
+    let steps = [
+        Begin(slow(LEADER)),
+        Begin(slow(OTHER)),
+        Do(CLIENT, Convert),
+        ExpectWithin(RETRY_TIME, Conversion(LEADER, Some(Sealed))),
+        Expect(Conversion(CLIENT, Some(Sealed))),
+        Do(CLIENT, PublishPlain(2)),
+        Begin(lag.clone()),
+        End(slow(LEADER)),
+        End(slow(OTHER)),
+        Expect(IsQuorum(LEADER)),
+        Wait(Duration::from_millis(100)),
+        Begin(Fault::Kill(LEADER)),
+        Do(CLIENT, PublishPlain(2)),
+        Expect(Conversion(CLIENT, Some(Sealed))),
+        End(Fault::Kill(LEADER)),
+        Wait(Duration::from_secs(3)),
+        End(lag),
+        ExpectWithin(RETRY_TIME, IsQuorum(CLIENT)),
+        Do(CLIENT, PublishPlain(2)),
+        ExpectWithin(RETRY_TIME, Arrivals(6)),
+    ];
+    let steps = [&hand_over(OTHER, CLIENT)[..], &steps].concat();
+    Script::new("session-ends-before-switch", Converted, &steps)
+}
+
+/// The leader of the copy's group applies its publishes and its corrections before it knows the copy.
+fn ack_before_leader_knows_copy() -> Script {
+    // Both directions, or each step would wait for that node's lease. After 3 s the home would relay the links.
+    let links = Shape::Links(vec![(CLIENT, OTHER), (OTHER, CLIENT)]);
+    let lag = Fault::Network(links, LinkFault::Drop);
+    let steps = [
+        Do(CLIENT, Transfer),
+        Expect(Follows(LEADER, OTHER)),
+        Do(LEADER, Publish(6)),
+        Expect(Confirms(6)),
+        Do(LEADER, Consume),
+        Expect(Deliveries(4)),
+        Begin(lag.clone()),
+        Do(LEADER, Convert),
+        Expect(Conversion(LEADER, Some(Draining))),
+        Do(LEADER, Settle(Acked)),
+        Expect(IsQuorum(LEADER)),
+        Expect(Follows(LEADER, OTHER)),
+        Expect(Conversion(OTHER, None)),
+        End(lag),
+        Expect(IsQuorum(OTHER)),
+        Expect(Messages(OTHER, 5)),
+    ];
+    let steps = [&hand_over(CLIENT, OTHER)[..], &steps].concat();
+    Script::new("ack-before-leader-knows-copy", Converted, &steps)
 }
 
 pub(super) fn all() -> Vec<Script> {
@@ -236,6 +266,7 @@ pub(super) fn all() -> Vec<Script> {
             ],
         ),
         session_ends_before_switch(),
+        ack_before_leader_knows_copy(),
         commit_during_seal("commit-on-home-during-seal", LEADER),
         commit_during_seal("commit-during-seal", CLIENT),
         filled(
