@@ -74,6 +74,8 @@ pub(crate) enum Act {
     Transfer,
     Rebalance,
     Backup,
+    /// Starts a scrub, which also compares the node's replicas with the others, and does not wait for it.
+    Scrub,
     /// An event in the cluster, which lasts a few seconds.
     Cause(Fault),
     /// Nothing, so that only periodic messages are sent.

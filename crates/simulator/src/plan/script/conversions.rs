@@ -14,7 +14,7 @@ use crate::environment::network::LinkFault;
 use crate::history::Step::Acked;
 use crate::plan::operations::Act::{
     CancelConversion, Commit, Consume, Convert, Process, ProcessAcrossSeal, Publish, PublishPlain,
-    Settle, Transfer,
+    Scrub, Settle, Transfer,
 };
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::plan::{Alarm, Fault, Machine, Shape};
@@ -156,6 +156,37 @@ fn ack_before_leader_knows_copy() -> Script {
     Script::new("ack-before-leader-knows-copy", Converted, &steps)
 }
 
+/// A member compares its replica of the copy while the home's removal is on its way to the leader.
+///
+/// That member cannot be the home, whose calls to the leader would wait behind the removal. Another one reports only
+/// a message that it does not find on a majority. So it reaches only the home and the leader, of five members.
+fn comparison_during_correction() -> Script {
+    // They stay down for about 3 s, until they are relayed.
+    let links = Shape::Links(vec![(LEADER, OTHER), (CLIENT, 3), (CLIENT, 4)]);
+    let lag = Fault::Network(links, LinkFault::Drop);
+    let steps = [
+        Do(LEADER, Transfer),
+        Expect(Follows(LEADER, OTHER)),
+        Do(LEADER, Consume),
+        Expect(Deliveries(4)),
+        Do(CLIENT, Convert),
+        Expect(Conversion(OTHER, Some(Draining))),
+        Do(LEADER, Settle(Acked)),
+        Begin(lag.clone()),
+        Expect(Conversion(LEADER, Some(Sealed))),
+        // The home waits 1 s for the group's leader to apply the seal, and then removes the message.
+        Wait(Duration::from_millis(1_200)),
+        Do(CLIENT, Scrub),
+        Wait(Duration::from_millis(700)),
+        Expect(Conversion(LEADER, Some(Sealed))),
+        Expect(Follows(CLIENT, OTHER)),
+        End(lag),
+        ExpectWithin(RETRY_TIME, IsQuorum(CLIENT)),
+        Expect(Messages(CLIENT, 5)),
+    ];
+    filled("comparison-during-correction", &[&steps]).with_machines(5)
+}
+
 pub(super) fn all() -> Vec<Script> {
     let led_by_other = [Do(LEADER, Transfer), Expect(Follows(LEADER, OTHER))];
     let consumed = [Do(CLIENT, Consume), Expect(Deliveries(4))];
@@ -267,6 +298,7 @@ pub(super) fn all() -> Vec<Script> {
         ),
         session_ends_before_switch(),
         ack_before_leader_knows_copy(),
+        comparison_during_correction(),
         commit_during_seal("commit-on-home-during-seal", LEADER),
         commit_during_seal("commit-during-seal", CLIENT),
         filled(
