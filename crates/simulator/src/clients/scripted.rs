@@ -235,6 +235,7 @@ async fn perform(
         }
         Act::Rebalance => broker.rebalance(),
         Act::Backup => backup::take(&broker, workload).await,
+        Act::Scrub => broker.start_scrub(),
         Act::Close | Act::Flood | Act::Idle | Act::Cause(_) => {}
     }
     Ok(())
