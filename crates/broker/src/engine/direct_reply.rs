@@ -224,7 +224,7 @@ pub(crate) fn remote_requester_node(
     let home = NodeId(generated_name::node_of_suffix(
         name.strip_prefix(REPLY_PREFIX)?,
     )?);
-    cluster.is_live_peer(home).then_some((cluster, home))
+    cluster.may_have_clients(home).then_some((cluster, home))
 }
 
 #[cfg(test)]

@@ -85,9 +85,8 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Sends capacity grants. Each is paired with the id of the node that it is for.
     fn distribute_grants(&self, queue: &Queue, grants: Vec<(u64, CapacityGrant)>);
 
-    /// Returns whether `node` is another node that has a session with this one, or that this one may
-    /// be cut off from.
-    fn is_live_peer(&self, node: NodeId) -> bool;
+    /// Returns whether `node` is another node whose clients are not known to be gone.
+    fn may_have_clients(&self, node: NodeId) -> bool;
 
     /// Returns whether another node leads the queue, and is live.
     fn has_live_leader(&self, queue: &Queue) -> bool;

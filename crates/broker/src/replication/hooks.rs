@@ -28,6 +28,18 @@ use crate::queue::admission::remote_wait_list::{CapacityGrant, ParkedReport};
 use crate::queue::peer_events::PeerEvents;
 use crate::queue::{Queue, QueueDriver};
 
+impl Replication {
+    fn is_peer(&self, node: NodeId) -> bool {
+        node != self.local.me() && self.local.address(node).is_some()
+    }
+
+    /// Returns whether `node` is another node that has a session with this one, or that this one may
+    /// be cut off from.
+    fn is_live_peer(&self, node: NodeId) -> bool {
+        self.is_peer(node) && (self.local.links.has_session(node) || !self.lease.is_up_to_date())
+    }
+}
+
 impl ClusterHooks for Replication {
     fn fetch_block(&self, stream: QueueId, offset: u64) -> Option<Arc<StreamBlock>> {
         super::repair::fetch_block(&self.local, stream, offset)
@@ -110,13 +122,12 @@ impl ClusterHooks for Replication {
 
     fn has_live_leader(&self, queue: &Queue) -> bool {
         let leader = self.local.queue_leader(queue);
-        matches!(leader, Leader::Remote(node) if ClusterHooks::is_live_peer(self, node))
+        matches!(leader, Leader::Remote(node) if self.is_live_peer(node))
     }
 
-    fn is_live_peer(&self, node: NodeId) -> bool {
-        node != self.local.me()
-            && self.local.address(node).is_some()
-            && (self.local.links.has_session(node) || !self.lease.is_up_to_date())
+    fn may_have_clients(&self, node: NodeId) -> bool {
+        // A node that has just started may have no session yet with a peer that has never been away.
+        self.is_live_peer(node) || self.is_peer(node) && !self.local.epoch_of(node).has_ended
     }
 
     fn unused_queue_removal(

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use super::Condition::{Closes, Confirms, Deliveries, JournalWithinCap, Messages, Votes};
+use super::Condition::{Closes, Confirms, Deliveries, Follows, JournalWithinCap, Messages, Votes};
 use super::Instruction::{self, Begin, Do, End, Expect, Use, Wait};
 use super::{Script, isolation};
-use crate::plan::Fault::{Kill, LoseDirectory, PowerLoss};
+use crate::environment::network::LinkFault;
+use crate::plan::Fault::{Kill, LoseDirectory, Network, PowerLoss};
+use crate::plan::Shape;
 use crate::plan::operations::Act::{Consume, Publish};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
-use crate::queues::Queue::{Classic, Work};
+use crate::queues::Queue::{Classic, Replies, Work};
 
 /// Together they are several times the cap of the journal.
 const ROUNDS: usize = 10;
@@ -35,8 +37,33 @@ fn beside_waiting_group(name: &'static str, end: &[Instruction]) -> Script {
     Script::new(name, Work, &steps).with_group_size(2)
 }
 
+/// A node starts while the requester's node is cut off, and so has no session with it.
+fn reply_before_first_session() -> Script {
+    // A node that refuses connections would count as gone at once.
+    let cut = Network(Shape::Split(vec![OTHER]), LinkFault::Drop);
+    let steps = [
+        Do(OTHER, Consume),
+        Wait(Duration::from_millis(500)),
+        Begin(Kill(CLIENT)),
+        Begin(cut.clone()),
+        End(Kill(CLIENT)),
+        Expect(Follows(CLIENT, LEADER)),
+        // It gets its metadata lease.
+        Wait(Duration::from_secs(2)),
+        Do(CLIENT, Publish(2)),
+        Wait(Duration::from_millis(500)),
+        Expect(Confirms(0)),
+        End(cut),
+        Wait(Duration::from_secs(5)),
+        Do(CLIENT, Publish(1)),
+        Expect(Deliveries(1)),
+    ];
+    Script::new("reply-before-first-session", Replies, &steps)
+}
+
 pub(super) fn all() -> Vec<Script> {
     vec![
+        reply_before_first_session(),
         // The waiting message is committed later, and outlasts the next flushes and a crash.
         beside_waiting_group(
             "waiting-group",
