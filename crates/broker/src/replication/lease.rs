@@ -37,7 +37,7 @@ use std::sync::Weak;
 use super::local_node::LocalNode;
 
 mod barrier;
-mod grant;
+pub(super) mod grant;
 mod mark;
 mod renew;
 

@@ -6,6 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::replication::lease::grant::LEASE_DURATION;
+
 /// A latency is slow from this value on, if it is also [`SLOW_FACTOR`] times that of other nodes.
 /// Healthy disks, and links between zones, stay far below it.
 pub(super) const SLOW_MS_MIN: u64 = 100;
@@ -16,6 +18,8 @@ const NORMAL_FACTOR: u64 = 2;
 
 /// The number of slow rounds that make a node slow.
 const ONSET_ROUNDS: u32 = 10;
+/// A round trip that outlasts a metadata lease counts as this many. No node has a lease while such a node leads.
+const UNLEASED_ROUND_WEIGHT: u32 = 4;
 /// The number of normal rounds after which it has recovered.
 const RECOVERY_ROUNDS: u32 = 30;
 /// A round that contradicts the others cancels this many of them.
@@ -65,6 +69,15 @@ impl Latencies {
 }
 
 impl Slowness {
+    /// Returns as how many slow rounds this one counts.
+    fn weight(&self) -> u32 {
+        let outlasts_lease = u128::from(self.own_ms) >= LEASE_DURATION.as_millis();
+        match self.part {
+            SlowPart::Links if outlasts_lease => UNLEASED_ROUND_WEIGHT,
+            _ => 1,
+        }
+    }
+
     /// Returns whether a node with these latencies is clearly faster, as far as they are known.
     pub(super) fn is_avoided_by(&self, other: &Latencies) -> bool {
         let other_ms = other.of(self.part);
@@ -143,13 +156,13 @@ impl PartHistory {
             self.onsets = 0;
         }
         match level {
-            Some(Level::Slow(slowness)) if self.progress + 1 >= ONSET_ROUNDS => {
+            Some(Level::Slow(slowness)) if self.progress + slowness.weight() >= ONSET_ROUNDS => {
                 self.slowness = Some(slowness);
                 self.onsets = self.onsets.saturating_add(1);
                 self.progress = 0;
                 self.healthy_rounds = 0;
             }
-            Some(Level::Slow(_)) => self.progress += 1,
+            Some(Level::Slow(slowness)) => self.progress += slowness.weight(),
             // A contrary round can outweigh all progress so far.
             Some(_) => self.progress = self.progress.saturating_sub(CONTRARY_ROUND_WEIGHT),
             None => {}
@@ -251,6 +264,16 @@ mod tests {
         let two_of_five = [300, 400, 1, 1, 2].map(disk);
         assert_eq!(slowness_of_first(&two_of_five), Some(slowness));
         assert!(slowness.is_avoided_by(&disk(60)) && !slowness.is_avoided_by(&disk(61)));
+    }
+
+    #[test]
+    fn links_that_are_too_slow_for_a_lease_are_noticed_in_three_rounds() {
+        for (ms, rounds) in [(899, ONSET_ROUNDS), (900, 3)] {
+            let mut detector = SlownessDetector::default();
+            let nodes = [links(&[ms, ms]), links(&[1, ms]), links(&[1, ms])];
+            assert!(!run(&mut detector, rounds - 1, &nodes), "{ms}");
+            assert!(run(&mut detector, 1, &nodes), "{ms}");
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::Lease;
 use crate::replication::protocol::Wire;
 
 /// How long a lease is valid, counted from its request.
-pub(super) const LEASE_DURATION: Duration = Duration::from_millis(900);
+pub(in crate::replication) const LEASE_DURATION: Duration = Duration::from_millis(900);
 /// The time after which other nodes may assume that a lease has expired.
 pub(super) const LEASE_EXPIRED_AFTER: Duration = Duration::from_secs(1);
 const _: () = assert!(LEASE_DURATION.as_nanos() < LEASE_EXPIRED_AFTER.as_nanos());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Condition::{Closes, Confirms, Deliveries, Follows, JournalWithinCap, Messages, Votes};
-use super::Instruction::{self, Begin, Do, End, Expect, Use, Wait};
+use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Use, Wait};
 use super::{Script, isolation};
 use crate::environment::network::LinkFault;
 use crate::plan::Fault::{Kill, LoseDirectory, Network, PowerLoss};
@@ -61,9 +61,26 @@ fn reply_before_first_session() -> Script {
     Script::new("reply-before-first-session", Replies, &steps)
 }
 
+/// A round trip to the leader outlasts a metadata lease, but its heartbeats still arrive.
+fn leader_too_far_for_leases() -> Script {
+    let delay = LinkFault::Delay(Duration::from_millis(460));
+    let delay = Network(Shape::Split(vec![LEADER]), delay);
+    let steps = [
+        Do(CLIENT, Publish(1)),
+        Expect(Confirms(1)),
+        Begin(delay.clone()),
+        Wait(Duration::from_secs(2)),
+        Do(CLIENT, Publish(1)),
+        ExpectWithin(Duration::from_secs(7), Confirms(2)),
+        End(delay),
+    ];
+    Script::new("leader-too-far-for-leases", Work, &steps)
+}
+
 pub(super) fn all() -> Vec<Script> {
     vec![
         reply_before_first_session(),
+        leader_too_far_for_leases(),
         // The waiting message is committed later, and outlasts the next flushes and a crash.
         beside_waiting_group(
             "waiting-group",
