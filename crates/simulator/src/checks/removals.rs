@@ -482,12 +482,16 @@ impl<'a> Subject<'a> {
                         && own.time.contains(&at)
                 })
         };
+        // A message that is delivered after its removal has come back in a failover.
+        let is_delivered_later =
+            |seen: &Observation| seen.step == CopyStep::Dispatched && seen.at >= at;
         let present = copies.filter(|copy| {
+            let mut removals = copy.removals();
             copy.arrived < at
-                && copy
-                    .removals()
+                && (removals
                     .next_back()
                     .is_none_or(|last| last.at >= at || is_being_purged(last))
+                    || copy.steps.iter().any(is_delivered_later))
         });
         // What the same turn has delivered after the choice was still ready then.
         let previous = self.copy.steps.iter().rfind(|seen| seen.at < at);
