@@ -60,13 +60,20 @@ impl FrameHandler {
         // Submit the earlier publishes of all channels of this connection before this method
         // accesses a queue.
         self.end_turn();
-        // Clients take any reply as proof that everything they sent before has been processed.
-        self.session.wait_for_publishes().await;
+        // Clients take a reply as proof that everything they sent before has been processed.
+        let waits = !may_be_redeclaration(&method);
+        if waits {
+            self.session.wait_for_publishes().await;
+        }
         let outcome = match method {
             Method::Other(method) => self.dispatch_by_class(frame, *method).await,
             // Methods that only servers send, and fast-path methods on a channel that is not open.
             _ => Err(self.unexpected_method_error(number).into()),
         };
+        if !waits && outcome.is_err() {
+            // The refusal closes the channel, whose confirms must be sent before.
+            self.session.wait_for_publishes().await;
+        }
         outcome.map_err(|cause| match &cause {
             // A channel limit is not attributed to a method.
             // rabbitmq: reports class 0, method 0
@@ -119,6 +126,21 @@ impl FrameHandler {
             None => ProtocolError::ChannelNotOpen,
         }
     }
+}
+
+/// Returns whether this is a declaration or a binding. The broker decides whether those wait for
+/// earlier publishes, because only it knows whether they change anything.
+fn may_be_redeclaration(method: &Method<'_>) -> bool {
+    use amqp::protocol::exchange::AMQPMethod as Exchange;
+    use amqp::protocol::queue::AMQPMethod as Queue;
+    let Method::Other(method) = method else {
+        return false;
+    };
+    matches!(
+        method.call,
+        AMQPClass::Exchange(Exchange::Declare(_) | Exchange::Bind(_))
+            | AMQPClass::Queue(Queue::Declare(_) | Queue::Bind(_))
+    )
 }
 
 /// Handles the obsolete class `access`. Every request is granted, and tickets are never checked.

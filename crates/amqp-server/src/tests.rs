@@ -8,6 +8,7 @@ mod heartbeats;
 mod messages;
 mod protocol_errors;
 mod random_input;
+mod redeclarations;
 mod signals;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
