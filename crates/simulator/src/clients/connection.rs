@@ -671,6 +671,7 @@ impl Connection {
             }
             // A connection that the broker has closed gets no answer, and waits for none.
             let outcome = match (stored, awaited.and(closed)) {
+                (Some(_), Ok(())) if !is_by_client => return self.session.close().await,
                 (Some(stored), Ok(())) => stored.await,
                 (_, outcome) => outcome,
             };
