@@ -126,10 +126,12 @@ impl Process {
                         .iter()
                         .any(|own| matches!(own.event, Event::UnreadableTail(_)))
                 });
+            // The last step of a start loads the queues' segments, while the node already serves.
+            let is_of_start = opened.is_err() || why.contains(".segment");
             if is_rollback
                 || opened.is_err() && (was_full || self.disk.may_be_full())
                 || self.disk.take_failed_sync()
-                || opened.is_err() && self.control.has_late_damage.with(|has| *has)
+                || is_of_start && self.control.has_late_damage.with(|has| *has)
                 || is_stopping && lacks_space
                 || self.lacks_groups && (groups_differ || opened.is_err())
             {
