@@ -139,7 +139,12 @@ fn may_remove_job(timeline: &Timeline, result: &Entry, removed_at: Duration) -> 
         // A seal also waits for the leaders of the copy and of the metadata.
         || may_meet_seal && timeline.has_fault_besides_alarms(result.at..due);
     if !is_impaired {
-        return arrived <= due + timeline.full_journal_time(removed_at..arrived);
+        // Each further attempt has a seal of its own.
+        let attempts = timeline
+            .queues
+            .attempts_during(Queue::Converted, removed_at..arrived);
+        let seals = SEALED_FOR * attempts * u32::from(may_meet_seal);
+        return arrived <= due + seals + timeline.full_journal_time(removed_at..arrived);
     }
     let mut copies = timeline.queues.copies_of(result.message).iter();
     let connection = timeline.connection(result);

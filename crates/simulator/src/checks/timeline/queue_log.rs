@@ -96,6 +96,8 @@ pub(in crate::checks) struct QueueLog {
     given_up: BTreeMap<MessageId, Vec<GivenUp>>,
     /// From when the first node created each queue until the first one deleted it.
     pub(in crate::checks) lifetimes: BTreeMap<Incarnation, Range<Duration>>,
+    /// When a queue was created, or the copy for its conversion.
+    creations: Vec<(Duration, Queue)>,
     /// When a node deleted a queue.
     deletions: Vec<(Duration, Queue)>,
     /// When the first node applied the switch of a conversion.
@@ -130,7 +132,7 @@ impl QueueLog {
             Event::Queue { node, queue, step } => {
                 let lifetime = self.lifetimes.entry(queue).or_insert(at..NEVER);
                 match step {
-                    QueueStep::Created => {}
+                    QueueStep::Created => self.creations.push((at, queue.queue)),
                     QueueStep::Converted => self.switches.push((at, queue.queue)),
                     QueueStep::Deleted => {
                         lifetime.end = lifetime.end.min(at);
@@ -267,6 +269,13 @@ impl QueueLog {
     pub(in crate::checks) fn has_deletion(&self, queue: Queue, before: Duration) -> bool {
         let mut lifetimes = self.lifetimes.iter();
         lifetimes.any(|(deleted, lifetime)| deleted.queue == queue && lifetime.end < before)
+    }
+
+    /// Returns how many attempts to convert the queue have made a copy in this time.
+    pub(in crate::checks) fn attempts_during(&self, queue: Queue, time: Range<Duration>) -> u32 {
+        let creations = self.creations.iter();
+        let during = creations.filter(|(at, created)| *created == queue && time.contains(at));
+        during.count() as u32
     }
 
     /// Returns when the first node made it a quorum queue.
