@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::Condition::{Closes, Confirms, Deliveries, Follows, JournalWithinCap, Messages, Votes};
+use super::Condition::{
+    Closes, Confirms, Deliveries, Failover, Follows, JournalWithinCap, Messages, Votes,
+};
 use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Use, Wait};
 use super::{Script, isolation};
 use crate::environment::network::LinkFault;
@@ -72,6 +74,7 @@ fn leader_too_far_for_leases() -> Script {
         Wait(Duration::from_secs(2)),
         Do(CLIENT, Publish(1)),
         ExpectWithin(Duration::from_secs(7), Confirms(2)),
+        Expect(Failover),
         End(delay),
     ];
     Script::new("leader-too-far-for-leases", Work, &steps)
