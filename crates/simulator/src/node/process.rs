@@ -68,7 +68,8 @@ pub(super) struct Control {
     pub(super) phase: Shared<Phase>,
     /// The broker from its opening on, for its counts.
     pub(super) opened: Shared<Option<Broker>>,
-    /// Whether files were damaged during its start, so perhaps after it had verified them.
+    /// Whether files were damaged during its start, so perhaps after it had verified them. This is
+    /// cleared when the start has ended well.
     pub(super) has_late_damage: Shared<bool>,
     pub(super) stop: Notify,
     pub(super) is_drained: watch::Sender<bool>,
@@ -210,6 +211,7 @@ impl Process {
             () = accounting::check_periodically(broker, &self.plan) => {
                 unreachable!("it never returns")
             }
+            () = follow_loading(broker, &self.control) => unreachable!("it never returns"),
             () = self.control.stop.notified() => Ok(links),
         }
     }
@@ -250,6 +252,15 @@ impl Process {
         history::record(Event::Stopped(self.number));
         Ok(())
     }
+}
+
+/// Ends the time in which damage from the start may fail the node.
+async fn follow_loading(broker: &Broker, control: &Control) {
+    broker.queues_loaded().await;
+    if broker.fatal_error().is_none() {
+        control.has_late_damage.with(|has| *has = false);
+    }
+    std::future::pending().await
 }
 
 /// Drains and revives the node as the director asks.
