@@ -17,7 +17,7 @@ image:
   # A released chart names the released image. Otherwise build docker/Dockerfile, and push the image
   # to a registry that the cluster can reach.
   repository: sluicemq
-  tag: "0.6.0"
+  tag: "0.7.0"
   pullPolicy: IfNotPresent
   # Secret names, as strings ([registry]) or objects ([{name: registry}]).
   pullSecrets: []

@@ -24,6 +24,8 @@ pub enum Feature {
     DeliveryControls,
     /// Since 0.6.0: links between nodes are always encrypted.
     SafeDefaults,
+    /// Of release 0.7.0.
+    ExactRules,
 }
 
 impl Metadata {
