@@ -12,6 +12,7 @@ use crate::environment::scheduler;
 use crate::environment::shared::Shared;
 use crate::pipeline::Action;
 use crate::queues::Queue;
+use crate::role::Role;
 
 /// How often each node looks for new leaders.
 pub(crate) const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -279,7 +280,7 @@ pub(crate) enum Event {
     Connected {
         connection: ConnectionId,
         node: u64,
-        role: String,
+        role: Role,
     },
     /// The node has told the client to close, because it is being stopped or drained.
     ClosedByOperator(ConnectionId),

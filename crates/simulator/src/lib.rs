@@ -19,6 +19,7 @@
 //! | `places`, `link_starts` | Record where queues are and where links run |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
+//! | `role` | What a client does |
 //! | `plan` | The configuration, workloads and faults of a seed, an aimed run or a script |
 //! | `pipeline`, `queues` | The workloads: features in combination, and each alone |
 //! | `environment` | Simulated threads, clocks, disks and network |
@@ -44,6 +45,7 @@ mod places;
 mod plan;
 mod queues;
 mod replica_differences;
+mod role;
 mod run;
 
 pub use command::main;

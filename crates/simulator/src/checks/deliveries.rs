@@ -148,7 +148,7 @@ fn is_fetched_before_commit(
     before: &Delivery<'_>,
     fetched: &Delivery<'_>,
 ) -> bool {
-    timeline.connection(fetched.entry).is_poller
+    timeline.connection(fetched.entry).is_poller()
         && before.settled.is_some_and(|requeue| {
             let committed_at = requeue.at + COMMITTED_AFTER;
             fetched.entry.at < committed_at

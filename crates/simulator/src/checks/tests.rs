@@ -21,6 +21,7 @@ use crate::history::{
     Request, Step,
 };
 use crate::queues::{LENGTH_LIMIT, PREFETCH, Queue};
+use crate::role::Role;
 
 const PUBLISHER: ConnectionId = 1;
 const ADMINISTRATOR: ConnectionId = 3;
@@ -82,7 +83,7 @@ impl History {
     }
 
     fn connect(self, connection: ConnectionId) -> Self {
-        let (node, role) = (connection, format!("consumer of {}", self.queue.name()));
+        let (node, role) = (connection, Role::Consumer(self.queue));
         self.then(Event::Connected {
             connection,
             node,

@@ -16,6 +16,7 @@ use crate::history::{
 };
 use crate::pipeline::Action;
 use crate::queues::{Counting, Queue};
+use crate::role::Role;
 
 /// The time of something that never happened.
 pub(super) const NEVER: Duration = Duration::MAX;
@@ -35,9 +36,7 @@ pub(super) struct Entry {
 
 pub(super) struct Connection {
     pub(super) node: u64,
-    /// Whether it uses `basic.get`.
-    pub(super) is_poller: bool,
-    role: String,
+    role: Role,
     pub(super) opened: Duration,
     /// When it was told to close, because its node is stopped or drained.
     pub(super) closed_by_operator: Duration,
@@ -65,7 +64,12 @@ impl Connection {
     }
 
     pub(super) fn is_prober(&self) -> bool {
-        self.role.starts_with("probes")
+        self.role == Role::Prober
+    }
+
+    /// Returns whether it uses `basic.get`.
+    pub(super) fn is_poller(&self) -> bool {
+        matches!(self.role, Role::Poller(_))
     }
 }
 
@@ -186,12 +190,11 @@ impl Timeline {
             Event::Connected {
                 connection,
                 node,
-                ref role,
+                role,
             } => {
                 let own = Connection {
                     node,
-                    is_poller: role.starts_with("poller"),
-                    role: role.clone(),
+                    role,
                     opened: at,
                     closed_by_operator: NEVER,
                     failed: NEVER,
@@ -407,7 +410,7 @@ impl Timeline {
     /// Returns how many consumers of the queue its leader may know at some point of this time. It
     /// knows one that a fault has hit until its node has recovered, and has had the time to report.
     pub(super) fn possible_consumers(&self, queue: Queue, time: Range<Duration>) -> usize {
-        let role = format!("consumer of {}", queue.name());
+        let role = Role::Consumer(queue);
         let consumers = self.connections.values().filter(|own| own.role == role);
         let is_known = |own: &&Connection| {
             let ended = own.ended();
@@ -446,10 +449,9 @@ impl Timeline {
     /// Returns whether a delivery from the queue may count although no client has seen it. That
     /// takes a consumer that begins to close by itself in this time, or a `basic.get` that fails.
     pub(super) fn may_miss_delivery(&self, queue: Queue, time: Range<Duration>) -> bool {
-        let of_queue = format!(" of {}", queue.name());
         self.connections.values().any(|own| {
             let closes_by_itself = own.closed_by_operator == NEVER && time.contains(&own.closing);
-            own.role.ends_with(&of_queue) && (own.is_poller || closes_by_itself)
+            own.role.takes_from(queue) && (own.is_poller() || closes_by_itself)
         })
     }
 
@@ -550,9 +552,8 @@ impl Timeline {
     /// Returns whether a client of the queue ended at about this time, so that a message that was
     /// sent to it may not have arrived.
     pub(super) fn has_ending_consumer(&self, queue: Queue, at: Duration) -> bool {
-        let of_queue = format!(" of {}", queue.name());
         self.connections.values().any(|client| {
-            client.role.ends_with(&of_queue)
+            client.role.takes_from(queue)
                 && client.opened < at
                 && client.ended() <= self.notice_deadline(at)
                 && at <= self.notice_deadline(client.ended())

@@ -274,7 +274,7 @@ impl Connection {
         history::record(Event::Connected {
             connection: id,
             node,
-            role: role.to_string(),
+            role,
         });
         let (exchange, routing_key) = target
             .map_or((String::new(), inbox.target.name()), |(to, stage)| {

@@ -12,6 +12,7 @@ use crate::pipeline::{
     Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
 };
 use crate::queues::{LENGTH_LIMIT, Queue};
+use crate::role::Role;
 
 const LAST: Queue = Queue::Stage(1);
 
@@ -183,17 +184,17 @@ fn a_fault_explains_a_second_copy_only_on_the_node_of_a_queue_a_client_or_a_link
 #[test]
 fn a_drain_explains_a_second_copy_only_if_it_closes_a_worker() {
     let plain = pipeline(Hop::Shovel, &[]);
-    let again_after_closing = |role: &str| {
+    let again_after_closing = |role: fn(Queue) -> Role| {
         let connected = Event::Connected {
             connection: 9,
             node: 4,
-            role: format!("{role} of {}", Queue::Stage(0).name()),
+            role: role(Queue::Stage(0)),
         };
         let history = arrived().then(connected).then(Event::ClosedByOperator(9));
         violated(&plain, &history.wait(1).steps(3, 1, &[FIRST, Acked]))
     };
-    assert_eq!(again_after_closing("worker"), []);
-    assert_eq!(again_after_closing("consumer"), [Check::Duplicate]);
+    assert_eq!(again_after_closing(Role::Worker), []);
+    assert_eq!(again_after_closing(Role::Consumer), [Check::Duplicate]);
 }
 
 #[test]

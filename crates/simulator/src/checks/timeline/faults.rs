@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{Election, Entry, NEVER, Period, Timeline, overlap};
 use crate::history::{LEADER_POLL_INTERVAL, Place};
 use crate::queues::Queue;
+use crate::role::Role;
 
 impl Timeline {
     /// Returns where the queue may have been in this time.
@@ -222,9 +223,9 @@ impl Timeline {
     /// Returns whether a fault, an election or a transfer has touched the queue in this time: its
     /// leader, a majority of its members, or the node of a client that takes its messages.
     pub(in crate::checks) fn is_touched(&self, queue: Queue, time: Range<Duration>) -> bool {
-        let (disturbed, of_queue) = (self.disturbed(&time), format!(" of {}", queue.name()));
+        let disturbed = self.disturbed(&time);
         let clients = self.connections.values();
-        let mut clients = clients.filter(|own| own.role.ends_with(&of_queue));
+        let mut clients = clients.filter(|own| own.role.takes_from(queue));
         let is_replicated = self
             .places_of(queue, &time)
             .any(|own| matches!(own, Place::Group(_)));
@@ -295,10 +296,8 @@ impl Timeline {
         queue: Queue,
         time: &Range<Duration>,
     ) -> (usize, bool) {
-        let of_queue = format!(" of {}", queue.name());
         let clients = Vec::from_iter(self.connections.values().filter(|own| {
-            own.role.ends_with(&of_queue)
-                && !own.role.starts_with("publisher")
+            own.role.takes_from(queue)
                 && overlap(&(own.opened..self.notice_deadline(own.ended())), time)
         }));
         (
@@ -310,7 +309,7 @@ impl Timeline {
     /// Returns whether a stop or a drain has closed a worker of the queue in this time. That worker
     /// may have forwarded a message without acknowledging it.
     pub(in crate::checks) fn has_closed_worker(&self, queue: Queue, time: Range<Duration>) -> bool {
-        let role = format!("worker of {}", queue.name());
+        let role = Role::Worker(queue);
         let mut workers = self.connections.values().filter(|own| own.role == role);
         workers.any(|own| time.contains(&own.closed_by_operator))
     }
