@@ -10,6 +10,7 @@ use broker_core::queue::{MessageBalance, RemovalReason};
 
 use crate::checks::ClassicHome;
 use crate::environment::scheduler::current_node;
+use crate::excuse::Excuse;
 use crate::history::{self, Check};
 use crate::plan::{FaultKind, Plan};
 use crate::queues::{Queue, is_giving_way};
@@ -45,15 +46,18 @@ pub(crate) fn check(broker: &Broker, plan: &Plan) {
     let mut drops = broker.recent_drops();
     // A message that is given up needs a file. `Check::GivenUp` judges each such drop.
     if plan.fault_kinds.contains(&FaultKind::FullDisk) {
-        drops.retain(|dropped| !is_given_up(dropped.reason));
+        drops.retain(|dropped| {
+            !history::excuses(Excuse::UnwritableFile, is_given_up(dropped.reason))
+        });
     }
     // `Check::Removal` judges each dead letter that gives way.
     if may_lack_space(plan) {
         drops.retain(|own| {
-            !is_giving_way(own.name.as_str() == DEFAULT_DEAD_LETTER_QUEUE, own.reason)
+            let applies = is_giving_way(own.name.as_str() == DEFAULT_DEAD_LETTER_QUEUE, own.reason);
+            !history::excuses(Excuse::GivingWay, applies)
         });
     }
-    drops.retain(|dropped| !is_lost_to_damage(dropped));
+    drops.retain(|dropped| !history::excuses(Excuse::DamagedMessage, is_lost_to_damage(dropped)));
     for (check, text) in judge(&balances, &drops) {
         history::violation(check, format!("on node {}, {text}", current_node()));
     }

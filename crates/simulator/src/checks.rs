@@ -25,11 +25,13 @@ mod timeline;
 mod wait_counts;
 mod work_queues;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(crate) use self::availability::{FAILOVER_TIME, stalls};
 pub(crate) use self::classic_home::ClassicHome;
 use self::timeline::{Entry, MessageCopy, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, ConnectionId, Event, Incarnation, MessageId, Record};
 use crate::pipeline::Pipeline;
 use crate::plan::Plan;
@@ -110,6 +112,8 @@ pub(crate) struct Verdict {
     pub(crate) longest_stall: Duration,
     /// A line for each purge and deletion, with its request and its messages.
     pub(crate) attributions: Vec<String>,
+    /// How often each excuse has applied.
+    pub(crate) excuses: BTreeMap<Excuse, u64>,
 }
 
 /// Returns a message that was saved from the deletion of its queue, and that has not passed through the
@@ -127,15 +131,19 @@ pub(crate) fn has_pending_plain(records: &[Record], setup: Setup<'_>) -> bool {
 
 /// Applies all rules. `is_drained` says whether consumers have emptied all queues.
 pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> Verdict {
+    let end = records.iter().position(|own| own.event == Event::Drained);
+    let (all, records) = (records, &records[..end.unwrap_or(records.len())]);
+    let timeline = Timeline::of(records, setup.group_size);
     let mut violations = Vec::new();
-    for record in records {
-        if let Event::Violated(check, text) = &record.event {
-            violations.push(Violation::of_run(*check, record.at, text.clone()));
+    for record in all {
+        match &record.event {
+            Event::Violated(check, text) => {
+                violations.push(Violation::of_run(*check, record.at, text.clone()));
+            }
+            Event::Excused(excuse) => timeline.count(*excuse),
+            _ => {}
         }
     }
-    let end = records.iter().position(|own| own.event == Event::Drained);
-    let records = &records[..end.unwrap_or(records.len())];
-    let timeline = Timeline::of(records, setup.group_size);
     if let Some(pipeline) = setup.pipeline {
         conservation::check(&timeline, pipeline, is_drained, &mut violations);
     }
@@ -162,5 +170,6 @@ pub(crate) fn judge(records: &[Record], setup: Setup<'_>, is_drained: bool) -> V
         violations,
         longest_stall,
         attributions,
+        excuses: timeline.into_excuses(),
     }
 }

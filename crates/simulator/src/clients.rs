@@ -3,6 +3,7 @@
 
 mod administrator;
 mod backup;
+mod body;
 mod caretaker;
 mod connection;
 mod consumer;
@@ -25,8 +26,8 @@ use broker::Broker;
 use broker_core::Refusal;
 
 pub(crate) use self::backup::Archive;
+pub(crate) use self::body::{message_of, messages_in};
 use self::connection::Connection;
-pub(crate) use self::connection::message_of;
 pub(crate) use self::topology::{open_routes, set_up};
 use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;

@@ -66,7 +66,7 @@ struct Options {
     /// Also print the brokers' logs, for example with `info,cluster=debug`
     #[arg(long, value_name = "FILTER")]
     log: Option<Targets>,
-    /// Print how many seeds have reached each feature and rare branch, and fail if none has
+    /// Also run the scripts, print how often each feature, rare branch and excuse was reached, and fail if one never was
     #[arg(long)]
     coverage: bool,
     /// Run this seed, aimed run or script in this process
@@ -103,9 +103,12 @@ pub fn main() -> ExitCode {
             &options,
             |name, outcome| totals.add(name, &outcome, &options),
         );
+        if options.coverage {
+            script::run(&Selection::all(), &options, &mut totals);
+        }
     }
     totals.print(&options, started.elapsed().as_secs_f64());
-    let is_covered = !options.coverage || totals.print_coverage();
+    let is_covered = !options.coverage || totals.print_coverage() & totals.print_excuses();
     if totals.failed == 0 && is_covered {
         ExitCode::SUCCESS
     } else {
@@ -126,15 +129,15 @@ fn run_here(name: &str, options: &Options) {
 
 /// Returns the plan of a run, and the seed of its scheduler.
 fn plan_of(name: &str, options: &Options) -> Result<(Plan, u64), String> {
-    if options.script.is_some() {
-        let run: ScriptRun = name.parse()?;
-        let seed = run.schedule.into();
-        Ok((run.into_plan(), seed))
-    } else if let Ok(seed) = name.parse::<Seed>() {
+    if let Ok(seed) = name.parse::<Seed>() {
         Ok((Plan::of(seed.number), seed.scheduler_seed()))
-    } else {
+    } else if options.aimed.is_some() {
         let run: AimedRun = name.parse()?;
         let seed = run.seed;
+        Ok((run.into_plan(), seed))
+    } else {
+        let run: ScriptRun = name.parse()?;
+        let seed = run.schedule.into();
         Ok((run.into_plan(), seed))
     }
 }

@@ -95,7 +95,6 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
             note_damage(cluster.machine(machine).disk.damage_segments())
         }
         Fault::DamagedFiles(machine) => {
-            history::record(Event::FilesLost(cluster.number_of(machine)));
             history::record(Event::FilesDamaged(cluster.number_of(machine)));
             note_damage(cluster.machine(machine).damage_files());
         }

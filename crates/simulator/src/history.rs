@@ -10,6 +10,7 @@ use broker_core::queue::RemovalReason;
 
 use crate::environment::scheduler;
 use crate::environment::shared::Shared;
+use crate::excuse::Excuse;
 use crate::pipeline::Action;
 use crate::queues::Queue;
 use crate::role::Role;
@@ -105,7 +106,7 @@ pub(crate) enum Check {
     AckBeforeClose,
     /// The delivery count of a message never goes back
     DeliveryCount,
-    /// A delivery that is outstanding when its node crashes counts, if its queue counts plainly
+    /// A delivery that is outstanding when its node crashes counts
     CrashCount,
     /// A delivery that an orderly stop or a drain ends does not count
     StopCount,
@@ -404,8 +405,10 @@ pub(crate) enum Event {
     EpochEnding(u64),
     /// The files of this node are replaced or damaged.
     FilesLost(u64),
-    /// Some of its files are damaged, and it may go on writing to them.
+    /// Some of its files are damaged.
     FilesDamaged(u64),
+    /// These messages were in such a file, or have been written to it since.
+    InDamagedFile(u64, Vec<MessageId>),
     /// The cluster has forgotten this node.
     Forgotten(u64),
     /// The node begins an orderly stop.
@@ -433,6 +436,8 @@ pub(crate) enum Event {
     Note(String),
     /// A rule was broken in a way that the other events do not show.
     Violated(Check, String),
+    /// Such a rule has let something pass.
+    Excused(Excuse),
 }
 
 /// An event with its time. No two have the same time.
@@ -508,6 +513,9 @@ impl fmt::Display for Record {
             Event::EpochEnding(node) => write!(f, "the cluster gives up on node {node}"),
             Event::FilesLost(node) => write!(f, "node {node} loses files"),
             Event::FilesDamaged(node) => write!(f, "node {node} has damaged files"),
+            Event::InDamagedFile(node, messages) => {
+                write!(f, "the damaged files of node {node} have {messages:?}")
+            }
             Event::Forgotten(node) => write!(f, "node {node} is forgotten"),
             Event::Stopping(node) => write!(f, "node {node} begins to stop"),
             Event::Stopped(node) => write!(f, "node {node} has stopped"),
@@ -556,6 +564,7 @@ impl fmt::Display for Record {
             Event::PoisonJob(message) => write!(f, "m{message} is the poison job"),
             Event::Overloaded => f.write_str("the overload begins"),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
+            Event::Excused(excuse) => write!(f, "the excuse {excuse} applies"),
         }
     }
 }
@@ -596,6 +605,14 @@ pub(crate) fn note(text: String) {
 
 pub(crate) fn violation(check: Check, text: String) {
     record(Event::Violated(check, text));
+}
+
+/// Returns `applies`, and records the excuse if it does. Ask only about something that breaks a rule otherwise.
+pub(crate) fn excuses(excuse: Excuse, applies: bool) -> bool {
+    if applies {
+        record(Event::Excused(excuse));
+    }
+    applies
 }
 
 pub(crate) fn read<T>(read: impl FnOnce(&[Record]) -> T) -> T {

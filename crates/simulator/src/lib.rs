@@ -19,6 +19,7 @@
 //! | `places`, `link_starts` | Record where queues are and where links run |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
+//! | `excuse` | The names of the cases that a check lets pass |
 //! | `role` | What a client does |
 //! | `plan` | The configuration, workloads and faults of a seed, an aimed run or a script |
 //! | `pipeline`, `queues` | The workloads: features in combination, and each alone |
@@ -35,6 +36,7 @@ mod director;
 mod enumeration;
 mod environment;
 mod epoch_ends;
+mod excuse;
 mod faults;
 mod history;
 mod link_starts;

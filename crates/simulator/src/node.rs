@@ -4,6 +4,7 @@ mod amqp_sockets;
 mod process;
 mod restore;
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use tokio::sync::oneshot;
 use self::process::{Control, Phase};
 pub(crate) use self::process::{has_stopped_waiting, is_stopping};
 pub(crate) use self::restore::restored_image;
+use crate::clients::messages_in;
 use crate::environment::disk::{DiskImage, SimulatedDisk};
 use crate::environment::network::{HostState, SimulatedNetwork, address_of};
 use crate::environment::scheduler::ProcessId;
@@ -99,6 +101,7 @@ impl Node {
     /// Does what a service manager does: collects an exited process, and starts a missing one.
     /// `members` is the node list of its configuration.
     pub(crate) fn supervise(&mut self, members: &[u64]) {
+        self.record_damaged_messages();
         let is = |is_phase: fn(&mut Phase) -> bool| {
             let process = self.process.as_ref();
             process.is_some_and(|own| own.control.phase.with(is_phase))
@@ -149,6 +152,14 @@ impl Node {
             control,
             is_paused: false,
         });
+    }
+
+    fn record_damaged_messages(&self) {
+        let parts = self.disk.take_endangered();
+        let messages = BTreeSet::from_iter(parts.iter().flat_map(|bytes| messages_in(bytes)));
+        if !messages.is_empty() {
+            history::record(Event::InDamagedFile(self.number, Vec::from_iter(messages)));
+        }
     }
 
     fn options(&self, members: &[u64]) -> BrokerOptions {

@@ -1,6 +1,6 @@
 //! Runs one seed, aimed run or script in this process and prints its report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::str::FromStr;
@@ -46,6 +46,8 @@ pub(crate) struct Summary {
     pub(crate) sent: Vec<String>,
     /// See [`coverage`].
     pub(crate) reached: BTreeSet<String>,
+    /// How often each excuse has applied, by its name.
+    pub(crate) excused: BTreeMap<String, u64>,
 }
 
 impl fmt::Display for Summary {
@@ -55,7 +57,7 @@ impl fmt::Display for Summary {
         write!(
             f,
             "hash={:016x} simulated_ms={} faults={} confirmed={} longest_stall_ms={} switches={} \
-             violated={} sent={} reached={}",
+             violated={} sent={} reached={} excused={}",
             self.hash,
             self.simulated_ms,
             self.faults,
@@ -64,7 +66,13 @@ impl fmt::Display for Summary {
             self.switches,
             list(&self.violated),
             self.sent.join(","),
-            list(&self.reached)
+            list(&self.reached),
+            Vec::from_iter(
+                self.excused
+                    .iter()
+                    .map(|(name, count)| format!("{name}:{count}"))
+            )
+            .join(",")
         )
     }
 }
@@ -86,6 +94,7 @@ impl FromStr for Summary {
             violated,
             sent,
             reached,
+            excused,
         ] = Vec::from_iter(values)[..]
         else {
             return Err(());
@@ -100,6 +109,14 @@ impl FromStr for Summary {
             switches: switches.parse().map_err(drop)?,
             sent: sent.split_terminator(',').map(str::to_owned).collect(),
             reached: reached.split_terminator(',').map(str::to_owned).collect(),
+            excused: excused
+                .split_terminator(',')
+                .map(|item| {
+                    let (name, count) = item.split_once(':')?;
+                    Some((name.to_owned(), count.parse().ok()?))
+                })
+                .collect::<Option<_>>()
+                .ok_or(())?,
         })
     }
 }
@@ -171,6 +188,11 @@ pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], log: Option<Targets>
             } else {
                 BTreeSet::new()
             },
+            excused: verdict
+                .excuses
+                .iter()
+                .map(|(excuse, count)| (excuse.to_string(), *count))
+                .collect(),
         };
         println!("{summary}");
     });
@@ -232,6 +254,7 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
             | Event::Sent(_)
             | Event::LacksLease(_)
             | Event::JournalFull
+            | Event::Excused(_)
             | Event::LinksDelayed(_) => false,
             Event::Removed(_) => violation.check == Check::Counts,
             _ => true,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Violation;
 use super::timeline::Timeline;
+use crate::excuse::Excuse;
 use crate::history::{Check, ConnectionId, Event, Record, Step};
 
 /// How soon confirms must resume after a fault of one node, in 99 % of the seeds.
@@ -139,16 +140,23 @@ pub(super) fn check(
             .episodes
             .iter()
             .any(|episode| episode.nodes.contains(&stall.node) && episode.overlaps(&stall.time));
-        if is_excused {
-            continue;
-        }
         let length = stall
             .length()
             .saturating_sub(timeline.link_delay(&stall.time) * LINK_CROSSINGS);
-        longest = longest.max(length);
-        let (check, what) = if length
-            > FAILOVER_TIME_MAX
-                + CRASHED_VOTER_WAIT * u32::from(follows_crash(records, stall.time.start))
+        if !is_excused {
+            longest = longest.max(length);
+        }
+        let is_long = stall.length() > FAILOVER_TIME_MAX;
+        if !(is_long || stall.has_nack) || timeline.excuses(Excuse::StallInFault, is_excused) {
+            continue;
+        }
+        let has_crashed_voter = || {
+            length <= FAILOVER_TIME_MAX + CRASHED_VOTER_WAIT
+                && follows_crash(records, stall.time.start)
+        };
+        let (check, what) = if is_long
+            && !timeline.excuses(Excuse::SlowLink, length <= FAILOVER_TIME_MAX)
+            && !timeline.excuses(Excuse::CrashedVoter, has_crashed_voter())
         {
             (
                 Check::FailoverTime,

@@ -1,11 +1,12 @@
 //! Finds the messages that a classic queue may have lost with the files of its home.
 //!
 //! After a restore, "its classic queues are as they were in the copy" (`docs/reference/recovery.md`), and after
-//! damage "they keep what is readable" (`docs/operating/backup-and-recovery.md`). So these messages may be gone,
-//! or come back after their acks. All others are judged as usual.
+//! damage "they keep what is readable" (`docs/operating/backup-and-recovery.md`). So the messages in a damaged file may be gone,
+//! and those that were delivered before a restart may come back after their acks. All others are judged as usual.
 
 use std::collections::BTreeSet;
 
+use crate::excuse::Excuse;
 use crate::history::{CopyStep, Event, MessageId, Place, QueueStep, Record, Step};
 use crate::queues::Queue;
 
@@ -14,21 +15,23 @@ use crate::queues::Queue;
 pub(crate) struct ClassicHome {
     /// `None` after the switch of a conversion.
     pub(crate) node: Option<u64>,
-    /// Whether its files were damaged. That can also cost what is written to them later.
+    /// Whether its files were damaged.
     pub(crate) is_damaged: bool,
     /// Whether the cluster has forgotten it, which deletes the queue.
     pub(crate) is_forgotten: bool,
-    /// The messages that may have been lost with it.
-    pub(super) lost: BTreeSet<MessageId>,
+    /// The messages that may have been lost with it, or whose acks may.
+    pub(super) lost: Vec<(MessageId, Excuse)>,
 }
 
 impl ClassicHome {
     pub(crate) fn of(records: &[Record], classic: Queue) -> Self {
-        let (mut home, mut arrived) = (Self::default(), Vec::new());
-        // How many of the first arrivals the source may lack, and how many the latest copy may.
-        let (mut lost_by_source, mut lost_by_copy) = (0, 0);
+        let published = BTreeSet::from_iter(published_to(records, classic));
+        let (mut home, mut arrived, mut dispatched) = (Self::default(), Vec::new(), Vec::new());
+        // How many of the lost messages the latest copy may lack too.
+        let mut lost_by_copy = 0;
         // A home that has ended writes no more to its copy, and only a complete one can still be switched to.
         let mut is_copying = false;
+        let mut dispatched_before_end = 0;
         for record in records {
             match record.event {
                 Event::Placed(queue, Place::Node(node)) if queue == classic => {
@@ -36,10 +39,11 @@ impl ClassicHome {
                 }
                 Event::Queue { queue, step, .. } if queue.queue == classic => {
                     if step == QueueStep::Converted {
+                        home.lost.truncate(lost_by_copy);
                         return Self {
-                            is_damaged: home.is_damaged,
-                            lost: arrived.into_iter().take(lost_by_copy).collect(),
-                            ..Self::default()
+                            node: None,
+                            is_forgotten: false,
+                            ..home
                         };
                     }
                     // The observer reports each new copy as a creation of the source.
@@ -48,31 +52,54 @@ impl ClassicHome {
                 Event::Copy {
                     queue,
                     message,
-                    step: CopyStep::Arrived,
+                    step,
                     ..
-                } if queue.queue == classic => arrived.push(message),
-                Event::Ended(node) if home.node == Some(node) => is_copying = false,
-                Event::FilesLost(node) if home.node == Some(node) => lost_by_source = arrived.len(),
-                Event::FilesDamaged(node) if home.node == Some(node) => home.is_damaged = true,
+                } if queue.queue == classic => match step {
+                    CopyStep::Arrived => arrived.push(message),
+                    CopyStep::Dispatched => dispatched.push(message),
+                    _ => {}
+                },
+                Event::Ended(node) if home.node == Some(node) => {
+                    is_copying = false;
+                    if home.is_damaged {
+                        home.lose(&dispatched, Excuse::DamagedAck);
+                    }
+                    dispatched_before_end = dispatched.len();
+                }
+                Event::FilesLost(node) if home.node == Some(node) => {
+                    home.lose(&arrived, Excuse::ReplacedHome)
+                }
+                Event::FilesDamaged(node) if home.node == Some(node) => {
+                    home.is_damaged = true;
+                    // The home may be down or starting.
+                    home.lose(&dispatched[..dispatched_before_end], Excuse::DamagedAck);
+                }
+                Event::InDamagedFile(node, ref messages) if home.node == Some(node) => {
+                    let of_queue = messages
+                        .iter()
+                        .filter(|message| published.contains(message));
+                    home.lose(of_queue, Excuse::DamagedMessage);
+                }
                 Event::Forgotten(node) if home.node == Some(node) => home.is_forgotten = true,
                 _ => {}
             }
-            if home.is_damaged {
-                lost_by_source = arrived.len();
-            }
             if is_copying {
-                lost_by_copy = lost_by_source;
+                lost_by_copy = home.lost.len();
             }
         }
         if home.is_forgotten {
             // Nobody declares the queue again.
-            home.lost.extend(published_to(records, classic));
-            for message in &arrived {
-                home.lost.remove(message);
-            }
+            home.lose(
+                published.difference(&BTreeSet::from_iter(arrived)),
+                Excuse::ForgottenHome,
+            );
         }
-        home.lost.extend(arrived.into_iter().take(lost_by_source));
         home
+    }
+
+    fn lose<'a>(&mut self, messages: impl IntoIterator<Item = &'a MessageId>, excuse: Excuse) {
+        self.lost
+            .extend(messages.into_iter().map(|message| (*message, excuse)));
     }
 }
 

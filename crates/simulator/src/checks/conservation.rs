@@ -12,6 +12,7 @@ use super::removals::Subject;
 use super::restarts::may_repeat;
 use super::timeline::{Entry, NEVER, Timeline};
 use super::{Violation, wait_counts};
+use crate::excuse::Excuse;
 use crate::history::{Check, CopyStep, Step};
 use crate::pipeline::{Action, DELAY, Entrance, Hop, Pipeline, Setting, StageKind};
 use crate::queues::{Queue, scheduled_delay};
@@ -44,7 +45,7 @@ pub(super) fn check(
 ) {
     let mut fates = Vec::new();
     for entries in timeline.in_pipeline.values() {
-        let Some(published) = check_origin(pipeline, entries, violations) else {
+        let Some(published) = check_origin(timeline, pipeline, entries, violations) else {
             continue;
         };
         let message = Message {
@@ -68,6 +69,7 @@ pub(super) fn check(
 
 /// Returns the publish of a message, and reports a delivery or a return that it does not explain.
 fn check_origin<'a>(
+    timeline: &Timeline,
     pipeline: &Pipeline,
     entries: &'a [Entry],
     violations: &mut Vec<Violation>,
@@ -84,7 +86,7 @@ fn check_origin<'a>(
                     (Check::Invented, "was never published")
                 }
             }
-            Step::Returned if !may_lack_route => {
+            Step::Returned if !timeline.excuses(Excuse::MissingQueue, may_lack_route) => {
                 (Check::Topology, "was returned although it had a route")
             }
             _ => continue,
@@ -120,7 +122,7 @@ impl Message<'_> {
         let fate = match accepted {
             _ if self.find(Step::Acked, is_end).is_some() => Fate::Arrived,
             None => Fate::NotAccepted,
-            Some(_) => self.excuse().unwrap_or(Fate::Lost),
+            Some(_) => self.explanation().unwrap_or(Fate::Lost),
         };
         let Some(accepted) = accepted else {
             return fate;
@@ -142,7 +144,9 @@ impl Message<'_> {
             && self
                 .find(Step::Acked, |own| own == Queue::Sibling)
                 .is_none()
-            && !self.may_have_left_its_source()
+            && !self
+                .timeline
+                .excuses(Excuse::MissedSibling, self.may_have_left_its_source())
         {
             let text = "has reached the last stage, but not its sibling";
             violations.push(Violation::of_message(Check::Lost, accepted, text));
@@ -178,7 +182,7 @@ impl Message<'_> {
     }
 
     /// Returns what explains that the message is gone.
-    fn excuse(&self) -> Option<Fate> {
+    fn explanation(&self) -> Option<Fate> {
         if self.copies().any(|copy| has_given_way(&copy)) {
             return Some(Fate::Uncounted);
         }
@@ -188,7 +192,11 @@ impl Message<'_> {
         let is_deleted = self
             .copies()
             .any(|copy| has_ended_with_queue(self.timeline, &copy));
-        (is_deleted || self.had_no_route()).then_some(Fate::Uncounted)
+        (is_deleted
+            || self
+                .timeline
+                .excuses(Excuse::MissingQueue, self.had_no_route()))
+        .then_some(Fate::Uncounted)
     }
 
     /// Returns whether it passed the last exchange while the last stage was not bound. Its sender is
@@ -222,9 +230,7 @@ impl Message<'_> {
 
     /// A message reaches a consumer again after its ack only if something was restarted.
     fn check_copies(&self, violations: &mut Vec<Violation>) {
-        if self.pipeline.may_duplicate() || self.timeline.is_resent(self.published.message) {
-            return;
-        }
+        let (timeline, pipeline) = (self.timeline, self.pipeline);
         for queue in [self.pipeline.last().0, Queue::Sibling] {
             let acked_at = self
                 .find(Step::Acked, |own| own == queue)
@@ -241,7 +247,15 @@ impl Message<'_> {
                 self.published.at.saturating_sub(LINK_MOVE_TIME)
             };
             if let Some(again) = later.find(|own| matches!(own.step, Step::Delivered { .. }))
-                && !may_repeat(self.timeline, self.pipeline, since..again.at)
+                && !timeline.excuses(
+                    Excuse::ResentPublish,
+                    timeline.is_resent(self.published.message),
+                )
+                && !timeline.excuses(
+                    Excuse::InterruptedHop,
+                    may_repeat(timeline, pipeline, since..again.at),
+                )
+                && !timeline.excuses(Excuse::RetriedHop, pipeline.may_duplicate())
             {
                 let text = "was delivered again after its ack, although nothing has failed";
                 violations.push(Violation::of_message(Check::Duplicate, again, text));
@@ -277,7 +291,7 @@ impl Message<'_> {
             && delivery.at + CLOCK_RESOLUTION < earliest
             && !self
                 .timeline
-                .may_start_with_wrong_time(self.entries[0].at..delivery.at)
+                .excuses_wrong_time(self.entries[0].at..delivery.at)
         {
             let text = format!("was delivered {:?} early", earliest - delivery.at);
             violations.push(Violation::of_message(Check::TooEarly, delivery, &text));
@@ -338,14 +352,15 @@ fn check_counts(
             "{dropped} accepted messages are gone, but the brokers count {counted} drops"
         ));
     }
-    // A drop of a second copy is counted too.
-    let is_exact = !pipeline.may_duplicate()
-        && !pipeline.may_drop_original()
-        && !timeline
-            .plain_publishes()
-            .any(|own| has_second_copy(timeline, own))
-        && !may_repeat(timeline, pipeline, Duration::ZERO..NEVER);
-    if is_exact && counted > missing {
+    let has_copies = || {
+        pipeline.may_duplicate()
+            || pipeline.may_drop_original()
+            || timeline
+                .plain_publishes()
+                .any(|own| has_second_copy(timeline, own))
+            || may_repeat(timeline, pipeline, Duration::ZERO..NEVER)
+    };
+    if counted > missing && !timeline.excuses(Excuse::DroppedCopy, has_copies()) {
         report(format!(
             "the brokers count {counted} drops, but only {missing} messages are gone"
         ));

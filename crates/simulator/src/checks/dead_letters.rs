@@ -11,6 +11,7 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::removals::{Subject, require};
 use super::timeline::{Entry, MessageCopy, NEVER, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Answer, Check, CopyStep, MessageId, NOTICE_TIME, Request, Step};
 use crate::pipeline::{Pipeline, StageKind};
 use crate::queues::is_giving_way;
@@ -49,9 +50,17 @@ fn is_blocked_without_cause(timeline: &Timeline, publish: &Entry) -> bool {
                 .next_back()
                 .is_none_or(|last| last.at > time.start)
     };
-    due < confirmed_at.min(timeline.connection(publish).ended())
-        && timeline.faults_during(time.clone()) == 0
-        && !(source.may_block() && timeline.queues.copies().any(is_pending))
+    let ended = confirmed_at.min(timeline.connection(publish).ended());
+    publish.at + NOTICE_TIME < ended
+        && !timeline.excuses(
+            Excuse::StallInFault,
+            timeline.faults_during(time.clone()) > 0,
+        )
+        && !timeline.excuses(Excuse::FullJournal, ended <= due)
+        && !timeline.excuses(
+            Excuse::PendingDeadLetters,
+            source.may_block() && timeline.queues.copies().any(is_pending),
+        )
 }
 
 /// Returns why a message was not allowed to give way at this time.
@@ -76,7 +85,10 @@ pub(super) fn judge_giving_way(
         "it was no dead letter that may give way",
     )?;
     require(
-        timeline.may_lack_space(at.saturating_sub(NOTICE_TIME)..at),
+        timeline.excuses(
+            Excuse::GivingWay,
+            timeline.may_lack_space(at.saturating_sub(NOTICE_TIME)..at),
+        ),
         "there was space for it",
     )
 }

@@ -1,11 +1,13 @@
 //! The rules for a message that is delivered more than once.
 
+use std::cmp::Ordering;
 use std::time::Duration;
 
 use super::Violation;
 use super::jobs::Deferral;
 use super::plain::may_repeat_file;
 use super::timeline::{Entry, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, Step};
 use crate::queues::{ACK_TIMEOUT, Queue};
 
@@ -32,113 +34,115 @@ struct Delivery<'a> {
 pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec<Violation>) {
     let deliveries = deliveries(entries);
     for (at, next) in deliveries.iter().enumerate() {
-        let mut report = |check, text: &str| {
-            violations.push(Violation::of_message(check, next.entry, text));
-        };
-        let queue = next.entry.queue;
-        if queue
-            .delivery_limit()
-            .is_some_and(|limit| next.count > limit)
-        {
-            report(
+        let mut limit = next.entry.queue.delivery_limit().into_iter();
+        if limit.any(|limit| next.count > limit) {
+            let text = format!("was delivered with count {}", next.count);
+            violations.push(Violation::of_message(
                 Check::DeliveryLimit,
-                &format!("was delivered with count {}", next.count),
-            );
+                next.entry,
+                &text,
+            ));
         }
-        // "A crash or a failover publishes pending dead letters again" (`docs/reference/quorum-queues.md`), and
-        // a target's failover nacks what it may have stored.
-        let time = entries[0].at..next.entry.at;
-        let has_failover = |queue| {
-            timeline.has_failover(queue, time.clone()) || timeline.may_lack_majority(time.clone())
-        };
-        if queue.is_dead_letter_target() && (has_failover(entries[0].queue) || has_failover(queue))
-        {
-            continue;
-        }
-        // The deletion of a source does not wait for the outcome of a dead letter that is on its way.
-        if queue.is_default_dead_letter_queue()
-            && entries[0].queue.source().is_some()
-            && timeline
-                .queues
-                .has_deletion(entries[0].queue, next.entry.at)
-        {
-            continue;
-        }
-        // Clients cannot tell two copies apart. `plain` judges whether there may be two.
-        if timeline.is_resent(next.entry.message)
-            || may_repeat_file(timeline, next.entry)
-            || queue.is_default_dead_letter_queue()
-                && timeline.rolled_back.contains(&next.entry.message)
-        {
-            continue;
-        }
-        if timeline.isolates_poison_messages(queue) && exceeds_plain_count(timeline, next) {
-            let text = format!(
-                "has the count {} without so many earlier deliveries",
-                next.count
-            );
-            report(Check::ExtraCount, &text);
-        }
-        let mut earlier = deliveries[..at]
-            .iter()
-            .filter(|own| own.entry.queue == queue);
-        if !next.redelivered && earlier.clone().any(|own| !own.redelivered) {
-            report(
-                Check::RedeliveredFlag,
-                "was delivered twice without the flag",
-            );
-        }
-        let Some(previous) = earlier.next_back() else {
-            continue;
-        };
-        let holder = previous.entry.connection;
-        if is_duplicate(timeline, previous, next) && !was_held_at_switch(timeline, previous, next) {
-            let text = format!("was delivered again, although c{holder} held or had settled it");
-            report(Check::Duplicate, &text);
-        }
-        if follows_prompt_close(timeline, previous, next) {
-            let text = format!("was delivered again, although c{holder} settled it and closed");
-            report(Check::AckBeforeClose, &text);
-        }
-        let is_later =
-            holder == next.entry.connection || !timeline.may_predate(next.entry, previous.entry.at);
-        if queue.is_classic() || !is_later {
-            continue;
-        }
-        let counts = format!(
-            "was delivered with count {}, then {}",
-            previous.count, next.count
-        );
-        let mut committed = previous;
-        while let Some(before) = earlier.next_back()
-            && is_fetched_before_commit(timeline, before, committed)
-        {
-            committed = before;
-        }
-
-        if next.count < previous.count.min(committed.count) {
-            report(Check::DeliveryCount, &counts);
-        } else if !timeline.isolates_poison_messages(queue)
-            && next.count == previous.count
-            && was_held_at_crash(timeline, previous, next)
-        {
-            report(
-                Check::CrashCount,
-                &format!("{counts}, although c{holder} held it in a crash"),
-            );
-        } else if next.count > previous.count && was_held_at_stop(timeline, previous, next) {
-            report(
-                Check::StopCount,
-                &format!("{counts}, although a stop or a drain took it from c{holder}"),
-            );
+        let found = judge(timeline, &deliveries[..at], next);
+        if !found.is_empty() && !excuses_second_copy(timeline, &entries[0], next.entry) {
+            violations.extend(found);
         }
     }
 }
 
-fn exceeds_plain_count(timeline: &Timeline, delivery: &Delivery<'_>) -> bool {
-    let possible = timeline.possible_deliveries(delivery.entry.message, delivery.entry.at);
-    // Those include this delivery.
-    possible.is_some_and(|count| delivery.count as usize > count.saturating_sub(1))
+/// Returns whether the delivery may be that of another copy, which clients cannot tell from the first.
+fn excuses_second_copy(timeline: &Timeline, publish: &Entry, delivery: &Entry) -> bool {
+    let (source, queue, message) = (publish.queue, delivery.queue, delivery.message);
+    let time = publish.at..delivery.at;
+    // A target's failover nacks what it may have stored.
+    let has_failover = timeline.has_failover(source, time.clone())
+        || timeline.has_failover(queue, time.clone())
+        || timeline.may_lack_majority(time);
+    let is_kept = queue.is_default_dead_letter_queue();
+    let is_deleted = source.source().is_some() && timeline.queues.has_deletion(source, delivery.at);
+    // `plain` judges whether a message may be sent again.
+    timeline.excuses(Excuse::ResentPublish, timeline.is_resent(message))
+        || timeline.excuses(
+            Excuse::RolledBack,
+            is_kept && timeline.rolled_back.contains(&message),
+        )
+        || timeline.excuses(
+            Excuse::DeadLetterInFailover,
+            queue.is_dead_letter_target() && has_failover,
+        )
+        || timeline.excuses(Excuse::DeadLetterAtDeletion, is_kept && is_deleted)
+        || timeline.excuses(Excuse::RepeatedFile, may_repeat_file(timeline, delivery))
+}
+
+/// Judges a delivery by the earlier ones of its message.
+fn judge(timeline: &Timeline, earlier: &[Delivery<'_>], next: &Delivery<'_>) -> Vec<Violation> {
+    let mut found = Vec::new();
+    let mut report = |check, text: &str| found.push(Violation::of_message(check, next.entry, text));
+    let (queue, count) = (next.entry.queue, next.count);
+    // The deliveries include this one.
+    if timeline.isolates_poison_messages(queue)
+        && timeline.was_delivered(next.entry.message, count as usize + 1, next.entry.at)
+            == Some(false)
+    {
+        report(
+            Check::ExtraCount,
+            &format!("has the count {count} without so many earlier deliveries"),
+        );
+    }
+    let earlier = Vec::from_iter(earlier.iter().filter(|own| own.entry.queue == queue));
+    if !next.redelivered && earlier.iter().any(|own| !own.redelivered) {
+        report(
+            Check::RedeliveredFlag,
+            "was delivered twice without the flag",
+        );
+    }
+    let Some(previous) = earlier.last() else {
+        return found;
+    };
+    let holder = previous.entry.connection;
+    if is_duplicate(timeline, previous, next) {
+        let text = format!("was delivered again, although c{holder} held or had settled it");
+        report(Check::Duplicate, &text);
+    }
+    if follows_prompt_close(timeline, previous, next) {
+        let text = format!("was delivered again, although c{holder} settled it and closed");
+        report(Check::AckBeforeClose, &text);
+    }
+    let (check, why) = match count.cmp(&previous.count) {
+        _ if queue.is_classic() => return found,
+        Ordering::Less if !excuses_lower_count(timeline, &earlier, count) => {
+            (Check::DeliveryCount, String::new())
+        }
+        Ordering::Equal if was_held_at_crash(timeline, previous, next) => (
+            Check::CrashCount,
+            format!(", although c{holder} held it in a crash"),
+        ),
+        Ordering::Greater if was_held_at_stop(timeline, previous, next) => (
+            Check::StopCount,
+            format!(", although a stop or a drain took it from c{holder}"),
+        ),
+        _ => return found,
+    };
+    if holder == next.entry.connection || !timeline.excuses_delay(next.entry, previous.entry.at) {
+        report(
+            check,
+            &format!(
+                "was delivered with count {}, then {count}{why}",
+                previous.count
+            ),
+        );
+    }
+    found
+}
+
+/// Returns whether this count is no lower than the last one of these deliveries that was certainly committed.
+fn excuses_lower_count(timeline: &Timeline, earlier: &[&Delivery<'_>], count: u32) -> bool {
+    let pairs = earlier.windows(2).rev();
+    let uncommitted = pairs.take_while(|pair| is_fetched_before_commit(timeline, pair[0], pair[1]));
+    let applies = uncommitted
+        .last()
+        .is_some_and(|pair| count >= pair[0].count);
+    timeline.excuses(Excuse::FetchedBeforeCommit, applies)
 }
 
 /// Returns whether `basic.get` took a message whose requeue a fault may have kept from committing.
@@ -186,19 +190,28 @@ fn is_duplicate(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_
         Some(settled) if settled.step == Step::Requeued => true,
         // A classic queue keeps a dead letter until it has a place, and need not store its death.
         Some(settled) if settled.step == Step::Rejected && settled.queue.is_classic() => {
-            is_disturbed
+            timeline.excuses(Excuse::UncommittedAck, is_disturbed)
         }
         Some(settled) => {
             let deferral = Deferral::of(timeline, previous.entry, settled);
             let committed_at = deferral.until.min(to).saturating_add(COMMITTED_AFTER);
-            deferral.may_requeue(to)
-                || is_disturbed && timeline.is_impaired(settled, settled.queue, from..committed_at)
+            let is_impaired = timeline.is_impaired(settled, settled.queue, from..committed_at);
+            timeline.excuses(Excuse::UncommittedAck, is_disturbed && is_impaired)
+                || timeline.excuses(Excuse::DeferredAck, deferral.may_requeue(to))
         }
         // The timeout began when the delivery left its queue.
         None if previous.entry.queue == Queue::TimeoutCancel && to - from > ACK_TIMEOUT / 2 => true,
-        None => is_disturbed || timeline.connection(previous.entry).closing < to,
+        None => {
+            timeline.connection(previous.entry).closing < to
+                || timeline.excuses_holder(previous.entry, to)
+        }
     };
-    !is_explained && !timeline.may_predate(next.entry, from)
+    !is_explained
+        && !timeline.excuses(
+            Excuse::HeldAtSwitch,
+            was_held_at_switch(timeline, previous, next),
+        )
+        && !timeline.excuses_delay(next.entry, from)
 }
 
 /// Returns whether the client may still have held the message when a conversion sealed its queue. It is then
@@ -218,13 +231,19 @@ fn was_held_at_switch(timeline: &Timeline, previous: &Delivery<'_>, next: &Deliv
 
 fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
     let connection = timeline.connection(previous.entry);
+    let Some(settled) = previous.settled.filter(|own| own.step != Step::Requeued) else {
+        return false;
+    };
     !previous.entry.queue.is_classic()
-        && previous.settled.is_some_and(|own| {
-            own.step != Step::Requeued
-                && !Deferral::of(timeline, previous.entry, own).may_requeue(next.entry.at)
-        })
         && connection.closed < timeline.connection(next.entry).opened
-        && connection.closed - connection.closing < PROMPT_CLOSE
+        && !timeline.excuses(
+            Excuse::SlowClose,
+            connection.closed - connection.closing >= PROMPT_CLOSE,
+        )
+        && !timeline.excuses(
+            Excuse::DeferredAck,
+            Deferral::of(timeline, previous.entry, settled).may_requeue(next.entry.at),
+        )
 }
 
 fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
@@ -234,9 +253,14 @@ fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delive
         && !queue.has_automatic_acks()
         && previous.settled.is_none()
         && connection.lost < connection.closing.min(next.entry.at)
-        && !timeline.is_impaired(previous.entry, queue, at..at + RECORDED_AFTER)
-        // A leader that was appointed by a transfer counts no lost deliveries.
-        && !timeline.has_transfer(queue, at..next.entry.at)
+        && !timeline.excuses(
+            Excuse::UnloggedDelivery,
+            timeline.is_impaired(previous.entry, queue, at..at + RECORDED_AFTER),
+        )
+        && !timeline.excuses(
+            Excuse::CrashAtTransfer,
+            timeline.has_transfer(queue, at..next.entry.at),
+        )
 }
 
 /// Returns whether an orderly stop or a drain has ended `previous`, and nothing else can have
@@ -247,6 +271,9 @@ fn was_held_at_stop(timeline: &Timeline, previous: &Delivery<'_>, next: &Deliver
     let around_close = closed_at.saturating_sub(COMMITTED_AFTER)..to;
     previous.settled.is_none()
         && closed_at < to
-        && timeline.faults_during(from..to) == 1
-        && !timeline.may_miss_delivery(previous.entry.queue, around_close)
+        && !timeline.excuses(
+            Excuse::CountBesideStop,
+            timeline.faults_during(from..to) != 1
+                || timeline.may_miss_delivery(previous.entry.queue, around_close),
+        )
 }

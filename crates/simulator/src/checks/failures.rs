@@ -9,6 +9,7 @@ use broker_core::queue::RemovalReason;
 
 use super::Violation;
 use super::timeline::{Entry, MessageCopy, Observation, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::queues::{Failing, Failure, Order, Queue, Trouble};
 
@@ -54,7 +55,7 @@ fn check_deaths(timeline: &Timeline, failing: Failing, violations: &mut Vec<Viol
         // A crash of a node counts against all that it held, and against a redelivery that it had not sent.
         let is_by_faults = 2 * timeline.faults_during(copy.arrived..at) > limit;
         let is_healthy = copy.queue.queue == queue && timeline.poison_job != Some(copy.message);
-        (is_healthy && !is_by_faults).then_some((at, copy))
+        (is_healthy && !timeline.excuses(Excuse::DeathByFaults, is_by_faults)).then_some((at, copy))
     });
     if let Some((at, copy)) = BTreeMap::from_iter(deaths).into_iter().nth(allowed) {
         let text = format!("was dead-lettered as healthy job {}", allowed + 1);
@@ -123,7 +124,8 @@ pub(super) fn may_be_overtaken(timeline: &Timeline, message: MessageId, by: &Ent
     copies.any(|copy| {
         let attempts = copy.dispatches().filter(|seen| seen.at < by.at).count();
         copy.queue.queue == by.queue
-            && (attempts > limit || death_of(copy).is_some_and(|seen| seen.at < by.at))
+            && (death_of(copy).is_some_and(|seen| seen.at < by.at)
+                || timeline.excuses(Excuse::OvertakenFailure, attempts > limit))
     })
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Violation;
 use super::timeline::{Entry, MessageCopy, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, MessageId, Step};
 use crate::queues::Queue;
 
@@ -36,7 +37,7 @@ pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
                 *left > 0 && may_be_stored && crash.start <= waited.end
             });
             match found {
-                Some((left, _)) => *left -= 1,
+                Some((left, _)) => { *left -= 1; timeline.count(Excuse::FlagAfterCrash); }
                 None => violations.push(Violation::of_message(
                     Check::UnfoundedFlag,
                     entry,

@@ -11,6 +11,7 @@ use super::deliveries::SEALED_FOR;
 use super::plain::is_lost_with_file;
 use super::removals::Subject;
 use super::timeline::{Entry, NEVER, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, MessageId, NOTICE_TIME, Step};
 use crate::queues::Queue;
 
@@ -78,7 +79,7 @@ fn blocked_retry(timeline: &Timeline, retry: &Entry) -> Option<Violation> {
     let is_blocked = retry.queue == Queue::Retried
         && timeline.queues.arrived_at(retry) > time.end
         && timeline.connection(retry).ended() > time.end
-        && timeline.faults_during(time) == 0;
+        && !timeline.excuses(Excuse::StallInFault, timeline.faults_during(time) > 0);
     let text = "was kept out of the queue that its worker drains";
     is_blocked.then(|| Violation::of_message(Check::RetryWait, retry, text))
 }
@@ -119,32 +120,40 @@ fn may_remove_job(timeline: &Timeline, result: &Entry, removed_at: Duration) -> 
     if timeline.lost_with_home.contains(&result.message) {
         return true;
     }
-    // A result that "has left for the home of another node is in flight" (`crates/broker/conversion.md`), and
-    // stays so throughout a seal.
-    let switch = timeline.queues.switched_at(result.queue);
-    let may_meet_seal =
-        result.queue == Queue::Converted && switch.is_none_or(|at| result.at < at + NOTICE_TIME);
     let (due, arrived) = (
-        removed_at + IN_FLIGHT_TIME + SEALED_FOR * u32::from(may_meet_seal),
+        removed_at + IN_FLIGHT_TIME,
         timeline.queues.arrived_at(result),
     );
     let given_up = timeline.queues.given_up(result.message);
     // `plain` follows a result from its file on.
-    if given_up.iter().any(|own| own.is_kept && own.at <= due) {
+    let kept = given_up.iter().filter(|own| own.is_kept).map(|own| own.at);
+    let stored = kept.fold(arrived, Duration::min);
+    // A result that has left for the home of another node stays in flight throughout a seal.
+    let switch = timeline.queues.switched_at(result.queue);
+    let may_meet_seal =
+        result.queue == Queue::Converted && switch.is_none_or(|at| result.at < at + NOTICE_TIME);
+    let seal = SEALED_FOR * u32::from(may_meet_seal);
+    // Each further attempt has a seal of its own.
+    let seals = seal
+        * (1 + timeline
+            .queues
+            .attempts_during(Queue::Converted, removed_at..arrived));
+    let full_journal = timeline.full_journal_time(removed_at..arrived);
+    if stored <= due
+        || timeline.excuses(
+            Excuse::ResultInSeal,
+            stored <= due + seal || arrived <= due + seals,
+        )
+        || timeline.excuses(Excuse::FullJournal, arrived <= due + seals + full_journal)
+    {
         return true;
     }
-    // Only a fault or a full journal keeps it in flight for longer. An alarm parks it,
-    // and so must defer the ack.
-    let is_impaired = timeline.is_impaired(result, result.queue, result.at..due)
+    // Only a fault keeps it in flight for longer. An alarm parks it, and so must defer the ack.
+    let is_impaired = timeline.is_impaired(result, result.queue, result.at..due + seal)
         // A seal also waits for the leaders of the copy and of the metadata.
-        || may_meet_seal && timeline.has_fault_besides_alarms(result.at..due);
+        || may_meet_seal && timeline.has_fault_besides_alarms(result.at..due + seal);
     if !is_impaired {
-        // Each further attempt has a seal of its own.
-        let attempts = timeline
-            .queues
-            .attempts_during(Queue::Converted, removed_at..arrived);
-        let seals = SEALED_FOR * attempts * u32::from(may_meet_seal);
-        return arrived <= due + seals + timeline.full_journal_time(removed_at..arrived);
+        return false;
     }
     let mut copies = timeline.queues.copies_of(result.message).iter();
     let connection = timeline.connection(result);
@@ -158,10 +167,11 @@ fn may_remove_job(timeline: &Timeline, result: &Entry, removed_at: Duration) -> 
         .map(|own| timeline.queues.arrived_at(own))
         .filter(|at| *at <= crashed);
     let is_first_at = arrivals.fold(removed_at, Duration::max);
-    arrived < NEVER
-        || copies.any(|own| own.queue.queue.is_default_dead_letter_queue())
+    let is_stored =
+        arrived < NEVER || copies.any(|own| own.queue.queue.is_default_dead_letter_queue());
+    let has_crashed =
+        given_up.is_empty() && crashed < NEVER && crashed <= timeline.notice_deadline(is_first_at);
+    timeline.excuses(Excuse::ResultInFault, is_stored)
+        || timeline.excuses(Excuse::CrashOfPublisher, has_crashed)
         || given_up.iter().any(|own| is_lost_with_file(timeline, own))
-        || given_up.is_empty()
-            && crashed < NEVER
-            && crashed <= timeline.notice_deadline(is_first_at)
 }

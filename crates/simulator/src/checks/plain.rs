@@ -11,6 +11,7 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::removals::require;
 use super::timeline::{Connection, Entry, GivenUp, NEVER, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, NOTICE_TIME, Step};
 use crate::node::NODE_TIMEOUT;
 use crate::pipeline::{Action, HOLD_TIMEOUT, Pipeline, Setting, Stage, StageKind};
@@ -115,7 +116,10 @@ pub(super) fn may_repeat_file(timeline: &Timeline, delivery: &Entry) -> bool {
 /// Returns whether the node has lost the file of a message before it had to be published.
 pub(super) fn is_lost_with_file(timeline: &Timeline, given_up: &GivenUp) -> bool {
     let time = given_up.at..timeline.notice_deadline(given_up.at);
-    given_up.is_kept && timeline.has_lost_files(given_up.node, time)
+    timeline.excuses(
+        Excuse::LostFile,
+        given_up.is_kept && timeline.has_lost_files(given_up.node, time),
+    )
 }
 
 /// Reports a message that has first arrived after a later one of its connection.
@@ -141,8 +145,11 @@ fn closed_for_home(timeline: &Timeline, connection: &Connection) -> Option<Viola
     let is_wrong = last.queue == Queue::PlainClassic
         && at < NEVER
         && connection.closed_by_operator == NEVER
-        && !timeline.has_store_limit_throughout(connection.node, last.queue, blocked_since..at)
-        && !timeline.may_be_cut_off(connection.node, at.saturating_sub(NOTICE_TIME)..at);
+        && !timeline.excuses(
+            Excuse::ClosedInFault,
+            timeline.has_store_limit_throughout(connection.node, last.queue, blocked_since..at)
+                || timeline.may_be_cut_off(connection.node, at.saturating_sub(NOTICE_TIME)..at),
+        );
     let text = "was published by a client that its node has closed";
     is_wrong.then(|| Violation::of_message(Check::AbsentHome, last, text))
 }
@@ -160,8 +167,11 @@ fn closed_for_capacity(timeline: &Timeline, connection: &Connection) -> Option<V
     let is_wrong = last.queue == Queue::Results
         && at < NEVER
         && connection.closed_by_operator == NEVER
-        && !timeline.has_fault_besides_alarms(connection.opened.saturating_sub(NOTICE_TIME)..at)
-        && !connection.plain.iter().any(is_cause);
+        && !connection.plain.iter().any(is_cause)
+        && !timeline.excuses(
+            Excuse::ClosedInFault,
+            timeline.has_fault_besides_alarms(connection.opened.saturating_sub(NOTICE_TIME)..at),
+        );
     let text = "was published by a worker or an idle client that its node has closed";
     is_wrong.then(|| Violation::of_message(Check::GivenUp, last, text))
 }
@@ -201,13 +211,17 @@ impl Publish<'_> {
         let (timeline, at, queue) = (self.timeline, given_up.at, given_up.queue.queue);
         let time = self.entry.at..at;
         require(
-            given_up.is_kept || timeline.has_full_disk(given_up.node, at),
+            given_up.is_kept
+                || timeline.excuses(
+                    Excuse::UnwritableFile,
+                    timeline.has_full_disk(given_up.node, at),
+                ),
             "was dropped although its node could write",
         )?;
         match given_up.reason {
             GiveUpReason::HoldTimeout => require(
                 self.entry.at + hold_timeout(self.pipeline, queue) <= at + CLOCK_RESOLUTION
-                    || timeline.may_start_with_wrong_time(time),
+                    || timeline.excuses_wrong_time(time),
                 "it had not waited that long",
             ),
             GiveUpReason::NodeStopped => require(
@@ -235,8 +249,8 @@ impl Publish<'_> {
                             .switched_at(queue)
                             .is_some_and(|switch| switch < at)
                         || timeline.has_fault_besides_alarms(since..since)
-                        || is_failed_home
-                        || timeline.may_start_with_wrong_time(time),
+                        || timeline.excuses(Excuse::FailedHome, is_failed_home)
+                        || timeline.excuses_wrong_time(time),
                     "its queue's node had not been away that long",
                 )
             }
@@ -255,7 +269,8 @@ impl Publish<'_> {
             "has entered a replicated queue twice",
         )?;
         require(
-            self.may_be_in_doubt(queue, last),
+            self.timeline
+                .excuses(Excuse::ResentPublish, self.may_be_in_doubt(queue, last)),
             "has entered its queue twice without a fault",
         )
     }
@@ -266,10 +281,10 @@ impl Publish<'_> {
         let is_taken =
             |own: &Entry| own.step == Step::Acked && own.queue.is_default_dead_letter_queue();
         require(
-            given_up
-                .iter()
-                .all(|own| !own.is_kept || is_lost_with_file(timeline, own))
-                || self.has_step(is_taken),
+            self.has_step(is_taken)
+                || given_up
+                    .iter()
+                    .all(|own| !own.is_kept || is_lost_with_file(timeline, own)),
             "was given up, but did not arrive as a dead letter",
         )?;
         // `removals` follows a copy from its arrival on. The queues behind an exchange report nothing.
@@ -280,8 +295,8 @@ impl Publish<'_> {
                 || self
                     .stage(entry.queue)
                     .is_some_and(|own| own.kind == StageKind::Exchange)
-                || self.is_lost_in_crash()
-                || self.has_missed_deleted_queue(),
+                || timeline.excuses(Excuse::CrashOfPublisher, self.is_lost_in_crash())
+                || timeline.excuses(Excuse::MissingQueue, self.has_missed_deleted_queue()),
             "was read, but has reached no queue",
         )
     }

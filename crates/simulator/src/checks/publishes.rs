@@ -5,6 +5,7 @@ use super::dead_letters::{has_ended_with_queue, has_given_way};
 use super::plain::may_be_given_up;
 use super::removals::Subject;
 use super::timeline::{Entry, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, Step};
 use crate::queues::Queue;
 
@@ -28,7 +29,10 @@ pub(super) fn check(
             Some(own)
                 if delivery.queue == Queue::DefaultDeadLetters
                     && (is_kept_as_unleased(timeline, own)
-                        || timeline.rolled_back.contains(&own.message)
+                        || timeline.excuses(
+                            Excuse::RolledBack,
+                            timeline.rolled_back.contains(&own.message),
+                        )
                         || may_be_given_up(timeline, delivery)) => {}
             None if find(Step::Buffered).is_some() => {
                 report(
@@ -56,7 +60,7 @@ pub(super) fn check(
         let is_bound = |key| timeline.is_bound(key, published.at..returned.at) == Some(true);
         let may_be_absent = matches!(published.queue, Queue::Exclusive | Queue::Replies)
             || timeline.queues.has_deletion(published.queue, returned.at);
-        if key.is_none_or(is_bound) && !may_be_absent {
+        if key.is_none_or(is_bound) && !timeline.excuses(Excuse::MissingQueue, may_be_absent) {
             report(
                 Check::Topology,
                 returned,
@@ -72,7 +76,7 @@ pub(super) fn check(
             "was routed by a removed binding",
         );
     } else if is_missing && published.queue == Queue::Replies {
-        if !timeline.has_ending_consumer(Queue::Replies, published.at) {
+        if !timeline.excuses_ended_receiver(Queue::Replies, published.at) {
             report(
                 Check::ReplyLoss,
                 confirmed,

@@ -8,6 +8,7 @@ use broker_core::queue::RemovalReason;
 use super::Violation;
 use super::failures::may_be_probe;
 use super::timeline::{Entry, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::queues::{LENGTH_LIMIT, Order, PREFETCH, PUBLISH_WINDOW, Queue};
 
@@ -45,18 +46,19 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
         else {
             continue;
         };
-        // `plain` judges the order in which these first arrive.
-        if timeline.is_resent(entry.message) {
-            continue;
-        }
         let publisher = timeline.by_message[&entry.message][0].connection;
         let earlier = received.entry((publisher, entry.connection)).or_default();
-        let before = earlier
-            .iter()
-            .rfind(|before| before.message < entry.message || !may_be_probe(timeline, before))
-            .map(|before| before.message);
+        // `plain` judges the order in which messages first arrive that are sent again.
+        let is_resent = |own: &Entry| timeline.is_resent(own.message);
+        let latest = earlier.iter().rev().copied();
+        let mut latest = latest.take_while(|own| own.message > entry.message || is_resent(own));
+        let before = latest.find(|own| {
+            own.message > entry.message
+                && !timeline.excuses(Excuse::ResentPublish, is_resent(entry) || is_resent(own))
+                && !timeline.excuses(Excuse::OutageProbe, may_be_probe(timeline, own))
+        });
         earlier.push(entry);
-        if let Some(before) = before.filter(|before| *before > entry.message) {
+        if let Some(before) = before.map(|own| own.message) {
             let text = format!("was delivered after m{before}, which c{publisher} published later");
             violations.push(Violation::of_message(Check::Order, entry, &text));
         }
@@ -73,8 +75,8 @@ fn check_single_active(timeline: &Timeline, queue: Queue, violations: &mut Vec<V
         if previous.connection != next.connection
             && !is_ending(previous)
             && !is_ending(next)
-            && !timeline.is_disturbed(previous, previous.at..next.at)
-            && !timeline.may_predate(next, previous.at)
+            && !timeline.excuses_holder(previous, next.at)
+            && !timeline.excuses_delay(next, previous.at)
         {
             let (from, to) = (previous.connection, next.connection);
             violations.push(Violation {
@@ -108,16 +110,14 @@ fn is_purged(timeline: &Timeline, message: MessageId, before: Duration) -> bool 
 
 /// Counts the messages that are confirmed and not acknowledged, which the queue certainly holds.
 fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
-    let (mut held, mut gone) = (BTreeSet::new(), BTreeSet::new());
+    // Each with whether a failover may have kept the queue from refusing it.
+    let (mut held, mut gone) = (BTreeMap::new(), BTreeSet::new());
     for entry in timeline.entries.iter().filter(|own| own.queue == queue) {
         match entry.step {
-            Step::Confirmed
-                if queue == Queue::MaxLength && was_accepted_in_failover(timeline, entry) =>
-            {
-                continue;
-            }
             Step::Confirmed if !gone.contains(&entry.message) => {
-                held.insert(entry.message);
+                let is_forced =
+                    queue == Queue::MaxLength && was_accepted_in_failover(timeline, entry);
+                held.insert(entry.message, is_forced);
             }
             Step::Acked | Step::Returned => {
                 held.remove(&entry.message);
@@ -128,7 +128,7 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
         if timeline.queues.has_deletion(queue, entry.at) {
             return;
         }
-        held.retain(|message| !is_purged(timeline, *message, entry.at));
+        held.retain(|message, _| !is_purged(timeline, *message, entry.at));
         let (check, margin) = match queue {
             // Each node admits publishes by the last size that it has heard of.
             Queue::Capacity => (Check::Capacity, 1 + queue.publishers() * PUBLISH_WINDOW),
@@ -147,7 +147,14 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
                 )
             }
         };
-        if matches!(entry.step, Step::Confirmed) && held.len() > LENGTH_LIMIT + margin {
+        let is_forced = || {
+            queue == Queue::MaxLength && was_accepted_in_failover(timeline, entry)
+                || held.values().filter(|is_forced| !**is_forced).count() <= LENGTH_LIMIT + margin
+        };
+        if matches!(entry.step, Step::Confirmed)
+            && held.len() > LENGTH_LIMIT + margin
+            && !timeline.excuses(Excuse::LengthInFailover, is_forced())
+        {
             let text = format!(
                 "was confirmed as message {} with a limit of {LENGTH_LIMIT}",
                 held.len()

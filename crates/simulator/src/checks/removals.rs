@@ -12,6 +12,7 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::dead_letters::judge_giving_way;
 use super::timeline::{Entry, MessageCopy, NEVER, Observation, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, CopyStep, MessageId, Step};
 use crate::pipeline::{DELAY, Hop, Pipeline, Setting, Stage, StageKind};
 use crate::queues::{Cause, GROUP_COUNT, LENGTH_LIMIT, Queue, is_giving_way};
@@ -45,22 +46,28 @@ pub(super) fn check(
         let mut report =
             |check, at, text: &str| violations.push(Violation::of_copy(check, at, copy, text));
         let deaths = copy.steps.iter().filter_map(|seen| match seen.step {
-            CopyStep::Died(reason) if !subject.is_by_deposed_leader(seen) => {
-                Some((reason, seen.at))
-            }
+            CopyStep::Died(reason) => Some((reason, *seen)),
             _ => None,
         });
         let removal = subject
             .final_removal()
-            .map(|last| (last.reason, last.decided.at));
-        for (reason, at) in deaths.chain(removal) {
-            if let Err(why) = subject.judge(reason, at) {
+            .map(|last| (last.reason, last.decided));
+        for (reason, seen) in deaths.chain(removal) {
+            let is_undone =
+                || matches!(seen.step, CopyStep::Died(_)) && subject.is_by_deposed_leader(&seen);
+            if let Err(why) = subject.judge(reason, seen.at)
+                && !timeline.excuses(Excuse::UndoneRemoval, is_undone())
+            {
                 let check = if reason == RemovalReason::DeliveryLimit {
                     Check::ExtraCount
                 } else {
                     Check::Removal
                 };
-                report(check, at, &format!("left as {}, but {why}", reason.name()));
+                report(
+                    check,
+                    seen.at,
+                    &format!("left as {}, but {why}", reason.name()),
+                );
             }
         }
         if let Some(kept) = copy.kept_as_unleased() {
@@ -77,8 +84,11 @@ pub(super) fn check(
             _ if !is_drained => {}
             None if copy.queue.queue.is_classic()
                 && timeline.lost_with_home.contains(&copy.message) => {}
-            None if timeline.rolled_back.contains(&copy.message)
-                && is_taken_from_default_queue(timeline, copy) => {}
+            None if timeline.excuses(
+                Excuse::RolledBack,
+                timeline.rolled_back.contains(&copy.message)
+                    && is_taken_from_default_queue(timeline, copy),
+            ) => {}
             None if !subject.is_in_stream() && !subject.is_deleted_with_queue() => {
                 report(
                     Check::Lost,
@@ -86,10 +96,10 @@ pub(super) fn check(
                     "is gone, but no node has removed it",
                 );
             }
-            Some((RemovalReason::AutoAcked, at)) if subject.is_lost_on_its_way(at) => {
+            Some((RemovalReason::AutoAcked, seen)) if subject.is_lost_on_its_way(seen.at) => {
                 report(
                     Check::AutoAckLoss,
-                    at,
+                    seen.at,
                     "was not delivered, although its client stayed connected",
                 );
             }
@@ -242,16 +252,17 @@ impl<'a> Subject<'a> {
                     .any(|other| other.arrived < at && other.queue.queue.follows(self.queue()))
     }
 
-    /// Returns the delivery of a client that certainly holds this copy at this time.
+    /// Returns the delivery of a client that holds this copy at this time, unless an excuse applies.
     pub(super) fn holder(&self, at: Duration) -> Option<&'a Entry> {
-        // A client cannot tell two copies apart, and is not told of every timeout.
-        if self
-            .other_copies()
-            .any(|other| other.queue.queue == self.queue())
-            || self.stage.is_some_and(Stage::has_consumer_timeout)
-        {
-            return None;
-        }
+        let (delivery, doubt) = self.unsettled_delivery(at)?;
+        doubt
+            .inspect(|excuse| self.timeline.count(*excuse))
+            .is_none()
+            .then_some(delivery)
+    }
+
+    /// Returns the delivery that a connected client has not settled by this time, and why it may have lost it.
+    fn unsettled_delivery(&self, at: Duration) -> Option<(&'a Entry, Option<Excuse>)> {
         let delivery = self
             .client_steps(at)
             .rfind(|entry| matches!(entry.step, Step::Delivered { .. }))?;
@@ -271,10 +282,20 @@ impl<'a> Subject<'a> {
         let is_classic = self
             .stage
             .is_some_and(|stage| stage.kind == StageKind::Classic);
-        let may_have_lost_it = self.timeline.connection(delivery).ended() < at
-            || self.timeline.is_disturbed(delivery, sent_at..at)
+        if is_settled || self.timeline.connection(delivery).ended() < at {
+            return None;
+        }
+        let is_disturbed = self.timeline.is_disturbed(delivery, sent_at..at)
             || is_classic && self.timeline.has_failover(self.queue(), sent_at..at);
-        (!is_settled && !may_have_lost_it).then_some(delivery)
+        let is_unknown = self
+            .other_copies()
+            .any(|other| other.queue.queue == self.queue())
+            || self.stage.is_some_and(Stage::has_consumer_timeout);
+        let doubt = is_disturbed.then_some(Excuse::DisturbedHolder);
+        Some((
+            delivery,
+            doubt.or(is_unknown.then_some(Excuse::UnknownHolder)),
+        ))
     }
 
     /// Returns the earliest time at which it can have been published to this queue.
@@ -296,7 +317,7 @@ impl<'a> Subject<'a> {
         !self
             .client_steps(NEVER)
             .any(|entry| matches!(entry.step, Step::Delivered { .. }))
-            && !self.timeline.has_ending_consumer(self.queue(), sent_at)
+            && !self.timeline.excuses_ended_receiver(self.queue(), sent_at)
     }
 
     /// Returns why the rule for this reason did not apply at this time.
@@ -387,8 +408,11 @@ impl<'a> Subject<'a> {
         };
         failed_at.is_some_and(|at| {
             at < before
-                && self.timeline.faults_during(at..until) == 0
-                && !self.timeline.has_failover(self.queue(), at..until)
+                && !self.timeline.excuses(
+                    Excuse::UndoneRemoval,
+                    self.timeline.faults_during(at..until) > 0
+                        || self.timeline.has_failover(self.queue(), at..until),
+                )
         })
     }
 
@@ -421,8 +445,8 @@ impl<'a> Subject<'a> {
             || matches!(self.queue(), Queue::DelayStore(_));
         require(has_ttl, "its queue has no TTL")?;
         let since = self.published_at();
-        let is_old = since + DELAY <= at + CLOCK_RESOLUTION
-            || self.timeline.may_start_with_wrong_time(since..at);
+        let is_old =
+            since + DELAY <= at + CLOCK_RESOLUTION || self.timeline.excuses_wrong_time(since..at);
         require(is_old, "it was younger than its TTL")?;
         self.require_not_held(at)
     }
@@ -438,12 +462,15 @@ impl<'a> Subject<'a> {
             copies.any(|other| since < other.arrived && other.arrived < at),
             "no newer message had its key",
         )?;
-        // A leader that is cut off takes back the deliveries to other nodes, and such a message "is
-        // removed instead of being requeued" (`docs/reference/work-queues.md`).
-        if self.timeline.has_failover(self.queue(), since..at) {
-            return Ok(());
-        }
-        self.require_not_held(at)
+        // A leader that is cut off takes back the deliveries to other nodes.
+        let has_failover = self.timeline.has_failover(self.queue(), since..at);
+        self.require_not_held(at).or_else(|why| {
+            require(
+                self.timeline
+                    .excuses(Excuse::ReplacedInFailover, has_failover),
+                why,
+            )
+        })
     }
 
     /// Counts each earlier message until its last removal, because a failover can undo the others.
@@ -485,26 +512,32 @@ impl<'a> Subject<'a> {
         // A message that is delivered after its removal has come back in a failover.
         let is_delivered_later =
             |seen: &Observation| seen.step == CopyStep::Dispatched && seen.at >= at;
-        let present = copies.filter(|copy| {
-            let mut removals = copy.removals();
-            copy.arrived < at
-                && (removals
-                    .next_back()
-                    .is_none_or(|last| last.at >= at || is_being_purged(last))
-                    || copy.steps.iter().any(is_delivered_later))
-        });
         // What the same turn has delivered after the choice was still ready then.
         let previous = self.copy.steps.iter().rfind(|seen| seen.at < at);
         let choice = previous.filter(|seen| seen.step == CopyStep::Overflowed);
         let chosen_at = choice.map_or(at, |seen| seen.at);
-        // "Just after a failover, unacknowledged messages count as ready, so `reject-publish` may
-        // refuse early" (`crates/broker/replication-design.md`).
-        let mut ready =
-            present.filter(|copy| !drops || Self { copy, ..*self }.holder(chosen_at).is_none());
-        require(
-            ready.nth(LENGTH_LIMIT).is_some(),
-            "its queue was within its limit",
-        )?;
+        // The copies that can have counted as ready, each with the excuse that this takes.
+        let ready = copies.filter(|copy| copy.arrived < at).filter_map(|copy| {
+            let excuse = match copy.removals().next_back().filter(|last| last.at < at) {
+                None => None,
+                Some(last) if is_being_purged(last) => Some(Excuse::PurgeInProgress),
+                Some(_) if copy.steps.iter().any(is_delivered_later) => Some(Excuse::UndoneRemoval),
+                Some(_) => return None,
+            };
+            let held = drops.then(|| Self { copy, ..*self }.unsettled_delivery(chosen_at));
+            match held.flatten() {
+                Some((_, doubt)) => doubt.map(Some),
+                None => Some(excuse),
+            }
+        });
+        let mut ready = Vec::from_iter(ready);
+        ready.sort_unstable();
+        if let Some(excuse) = ready
+            .get(LENGTH_LIMIT)
+            .ok_or("its queue was within its limit")?
+        {
+            self.timeline.count(*excuse);
+        }
         self.require_not_held(at)
     }
 
@@ -513,9 +546,10 @@ impl<'a> Subject<'a> {
             Some(stage.delivery_limit())
         });
         let limit = limit.ok_or("its queue has no delivery limit")?;
-        let deliveries = self.timeline.possible_deliveries(self.copy.message, at);
         require(
-            deliveries.is_some_and(|count| count > limit as usize),
+            self.timeline
+                .was_delivered(self.copy.message, limit as usize + 1, at)
+                == Some(true),
             "it had not been delivered that often",
         )
     }

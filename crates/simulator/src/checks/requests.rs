@@ -12,6 +12,7 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::removals::{FinalRemoval, Subject};
 use super::timeline::{ClientRequest, MessageCopy, NEVER, Observation, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Answer, Check, CopyStep, Incarnation, Request, Step};
 use crate::pipeline::Pipeline;
 use crate::queues::{Queue, UNUSED_TIME};
@@ -320,13 +321,14 @@ impl<'a> Judge<'a> {
             // A client that closes by itself leaves its node no connection to close.
             let has_left = client.ended() <= self.timeline.notice_deadline(at)
                 && self.timeline.faults_during(*subscribed_at..at) > 0;
+            let is_lost = is_cancelled
+                || has_left
+                || self.timeline.has_lost_home(queue.queue, *subscribed_at..at)
+                || client.failed.min(client.lost) <= self.timeline.notice_deadline(at);
             *subscribed == queue
-                && !is_cancelled
-                && !has_left
                 && *subscribed_at < at
                 && client.ended() > since
-                && !self.timeline.has_lost_home(queue.queue, *subscribed_at..at)
-                && client.failed.min(client.lost) > self.timeline.notice_deadline(at)
+                && !self.timeline.excuses(Excuse::LostConsumer, is_lost)
         });
         user.map_or(Ok(()), |(_, client, _)| {
             Err(Violation::of_queue(

@@ -3,6 +3,7 @@
 mod faults;
 mod queue_log;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use broker_core::queue::RemovalCounts;
 
 pub(super) use self::queue_log::{ClientRequest, GivenUp, MessageCopy, Observation, QueueLog};
 use super::classic_home::{ClassicHome, is_left_out};
+use crate::excuse::Excuse;
 use crate::history::{
     ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, NOTICE_TIME, Place, Record, Step,
 };
@@ -163,6 +165,8 @@ pub(super) struct Timeline {
     handovers: Vec<Period>,
     /// For each key, whether it is bound from each time on. `None` means that this is uncertain.
     bindings: BTreeMap<u64, Vec<(Duration, Option<bool>)>>,
+    /// How often each excuse has applied.
+    applied: RefCell<BTreeMap<Excuse, u64>>,
 }
 
 impl Timeline {
@@ -170,15 +174,35 @@ impl Timeline {
         let homes = [Queue::Classic, Queue::Converted].map(|queue| ClassicHome::of(records, queue));
         let mut timeline = Self {
             group_size,
-            lost_with_home: homes.into_iter().flat_map(|home| home.lost).collect(),
             ..Self::default()
         };
+        for (message, excuse) in homes.into_iter().flat_map(|home| home.lost) {
+            if timeline.lost_with_home.insert(message) {
+                timeline.count(excuse);
+            }
+        }
         for record in records {
             if !is_left_out(&record.event, &timeline.lost_with_home) {
                 timeline.add(record.at, &record.event);
             }
         }
         timeline
+    }
+
+    /// Returns `applies`, and counts the excuse if it does. Ask only about something that breaks a rule otherwise.
+    pub(super) fn excuses(&self, excuse: Excuse, applies: bool) -> bool {
+        if applies {
+            self.count(excuse);
+        }
+        applies
+    }
+
+    pub(super) fn count(&self, excuse: Excuse) {
+        *self.applied.borrow_mut().entry(excuse).or_default() += 1;
+    }
+
+    pub(super) fn into_excuses(self) -> BTreeMap<Excuse, u64> {
+        self.applied.into_inner()
     }
 
     fn add(&mut self, at: Duration, event: &Event) {
@@ -390,6 +414,8 @@ impl Timeline {
             | Event::Forgotten(_)
             | Event::Overloaded
             | Event::UnreadableTail(_)
+            | Event::InDamagedFile(..)
+            | Event::Excused(_)
             | Event::Violated(..) => {}
         }
     }
@@ -480,13 +506,13 @@ impl Timeline {
     }
 
     /// Returns whether a node may have started in this time without knowing how long it was stopped. That
-    /// takes a wrong clock on a standalone node, or on several nodes (`docs/guarantees.md`).
-    pub(super) fn may_start_with_wrong_time(&self, time: Range<Duration>) -> bool {
+    /// takes a wrong clock on a standalone node, or on several nodes.
+    pub(super) fn excuses_wrong_time(&self, time: Range<Duration>) -> bool {
         let mut faults = self
             .disturbances
             .iter()
             .filter(|fault| fault.overlaps(&time));
-        faults.any(|fault| {
+        let applies = faults.any(|fault| {
             let jumps = self
                 .clock_jumps
                 .iter()
@@ -494,7 +520,8 @@ impl Timeline {
             let jumps = Vec::from_iter(jumps);
             matches!(jumps[..], [(_, true)] | [_, _, ..])
                 && self.exits.iter().any(|(at, _)| fault.time.contains(at))
-        })
+        });
+        self.excuses(Excuse::WrongClockAtStart, applies)
     }
 
     /// Returns whether a key was bound, or `None` unless that is certain for all of this time.
@@ -515,16 +542,20 @@ impl Timeline {
         dispatches.filter(|seen| seen.at < entry.at).count()
     }
 
-    /// Returns how many deliveries of a message may have begun before this time, or `None` if no queue has
-    /// reported it. Plain counting would count them all.
-    pub(super) fn possible_deliveries(&self, message: MessageId, at: Duration) -> Option<usize> {
+    /// Returns whether this many deliveries of a message can have begun before this time, or `None` if no queue has
+    /// reported it.
+    pub(super) fn was_delivered(
+        &self,
+        message: MessageId,
+        times: usize,
+        at: Duration,
+    ) -> Option<bool> {
         // A dead letter keeps the count of its earlier queues.
         let copies = self.queues.copies_of(message);
         let dispatches = copies.iter().flat_map(MessageCopy::dispatches);
-        // A redelivery is recorded before it is sent, and counts if a crash comes in between
-        // (`docs/reference/quorum-queues.md`).
+        let sent = dispatches.filter(|seen| seen.at < at).count();
         let unsent = self.faults_during(copies.first()?.arrived..at);
-        Some(dispatches.filter(|seen| seen.at < at).count() + unsent)
+        Some(sent >= times || self.excuses(Excuse::UnsentDelivery, sent + unsent >= times))
     }
 
     /// Returns what the clients did with a message.
@@ -551,12 +582,13 @@ impl Timeline {
 
     /// Returns whether a client of the queue ended at about this time, so that a message that was
     /// sent to it may not have arrived.
-    pub(super) fn has_ending_consumer(&self, queue: Queue, at: Duration) -> bool {
-        self.connections.values().any(|client| {
+    pub(super) fn excuses_ended_receiver(&self, queue: Queue, at: Duration) -> bool {
+        let applies = self.connections.values().any(|client| {
             client.role.takes_from(queue)
                 && client.opened < at
                 && client.ended() <= self.notice_deadline(at)
                 && at <= self.notice_deadline(client.ended())
-        })
+        });
+        self.excuses(Excuse::EndedReceiver, applies)
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Violation;
 use super::restarts::{is_stage_touched, may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, Step};
 use crate::pipeline::{Action, CONSUMER_TIMEOUT, Hop, Pipeline, Setting, Site, Stage, StageKind};
 use crate::queues::Queue;
@@ -89,11 +90,12 @@ fn may_near_limit(
     // "A pause, an edit, a move and a restart of the node can each cost one more delivery." A link that
     // is held back does not run after these, so its start is not recorded.
     let mut actions = [Action::PauseLink, Action::EditLink, Action::EditLinkOften].into_iter();
-    has_no_margin
-        || actions.any(|action| timeline.has_action(action, time.clone()))
+    let is_interrupted = actions.any(|action| timeline.has_action(action, time.clone()))
         // "It is restarted, loses its source or reaches the consumer timeout".
         || may_interrupt_hop(timeline, source, time)
-        || stage.has_link_timeout()
+        || stage.has_link_timeout();
+    timeline.excuses(Excuse::InterruptedLink, is_interrupted)
+        || timeline.excuses(Excuse::LinkWithoutMargin, has_no_margin)
 }
 
 /// The way of one message from a stage to the next.
@@ -140,10 +142,11 @@ impl HopOfMessage<'_> {
             // A link stops before it reaches the limit of another broker.
             _ if self.stage.site == Site::Remote => false,
             // "Unless a node of the source crashes or becomes unreachable" (`docs/reference/shovels.md`).
-            _ => {
+            _ => self.timeline.excuses(
+                Excuse::CountInFault,
                 is_stage_touched(self.timeline, self.queue, time.clone())
-                    || self.timeline.has_disturbed_link(self.queue, time)
-            }
+                    || self.timeline.has_disturbed_link(self.queue, time),
+            ),
         };
         if !is_explained {
             let name = self.queue.name();
@@ -178,7 +181,10 @@ impl HopOfMessage<'_> {
             .pipeline
             .stage(self.next)
             .is_some_and(|own| own.entrance.has_sibling());
-        is_touched(self.queue) || is_touched(self.next) || has_sibling && is_touched(Queue::Sibling)
+        let applies = is_touched(self.queue)
+            || is_touched(self.next)
+            || has_sibling && is_touched(Queue::Sibling);
+        self.timeline.excuses(Excuse::CountInFault, applies)
     }
 
     /// Returns whether a consumer timeout may have counted against this delivery. Exempt is only
@@ -188,8 +194,9 @@ impl HopOfMessage<'_> {
         let closing = self.timeline.connection(delivery).closing;
         let lost_at = closing.min(delivery.at + CONSUMER_TIMEOUT);
         let time = lost_at.saturating_sub(CONSUMER_TIMEOUT)..lost_at;
-        self.stage.has_consumer_timeout()
-            && (self.may_refuse || self.timeline.longest_wait(delivery, time) < BLOCKED_AFTER)
+        let applies = self.stage.has_consumer_timeout()
+            && (self.may_refuse || self.timeline.longest_wait(delivery, time) < BLOCKED_AFTER);
+        self.timeline.excuses(Excuse::TimeoutOfWorker, applies)
     }
 
     /// Returns whether the stage may have got the message twice. Each copy has a count of its own.
@@ -198,8 +205,14 @@ impl HopOfMessage<'_> {
         let mut earlier = stages
             .take_while(|(queue, _)| *queue != self.queue)
             .peekable();
+        let (timeline, time) = (self.timeline, self.entries[0].at..until.at);
         earlier.peek().is_some()
-            && (earlier.any(|(_, stage)| stage.has_consumer_timeout())
-                || may_repeat(self.timeline, self.pipeline, self.entries[0].at..until.at))
+            && (timeline.excuses(
+                Excuse::InterruptedHop,
+                may_repeat(timeline, self.pipeline, time),
+            ) || timeline.excuses(
+                Excuse::RetriedHop,
+                earlier.any(|(_, stage)| stage.has_consumer_timeout()),
+            ))
     }
 }

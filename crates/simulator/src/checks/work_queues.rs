@@ -10,6 +10,7 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::failures::may_be_overtaken;
 use super::timeline::{Entry, MessageCopy, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, Step};
 use crate::queues::{
     DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Order, Queue, scheduled_delay,
@@ -64,7 +65,7 @@ fn check_scheduled(timeline: &Timeline, violations: &mut Vec<Violation>) {
         }
         let discarded = entries.iter().find(|own| own.step == Step::Discarded);
         if discarded
-            .is_some_and(|own| own.at < delivery.at && !timeline.may_predate(delivery, own.at))
+            .is_some_and(|own| own.at < delivery.at && !timeline.excuses_delay(delivery, own.at))
         {
             violations.push(Violation::of_message(
                 Check::Discarded,
@@ -105,14 +106,23 @@ fn check_no_return(
     check: Check,
     violations: &mut Vec<Violation>,
 ) {
+    // For each key, the newest message that was sent, and the newest that was sent while commits came in time.
     let mut newest: BTreeMap<u64, &MessageCopy> = BTreeMap::new();
+    let mut committed = newest.clone();
     for (at, copy) in sent_by_leaders(timeline, queue) {
         let key = copy.message % GROUP_COUNT;
-        if let Some(newer) = newest.get(&key).filter(|own| own.arrived > copy.arrived) {
+        let is_newer = |other: &&&MessageCopy| other.arrived > copy.arrived;
+        if let Some(newer) = committed.get(&key).filter(is_newer) {
             let text = format!("was sent after the newer m{} with its key", newer.message);
             violations.push(Violation::of_copy(check, at, copy, &text));
-        } else if queue.replaces_messages() || awaits_commits(timeline, queue, at) {
-            newest.insert(key, copy);
+            continue;
+        }
+        if newest.get(&key).filter(is_newer).is_some() {
+            timeline.count(Excuse::StalledGroup);
+        }
+        newest.insert(key, copy);
+        if queue.replaces_messages() || awaits_commits(timeline, queue, at) {
+            committed.insert(key, copy);
         }
     }
 }
@@ -140,16 +150,16 @@ fn check_in_progress(
         if !matches!(entry.step, Step::Delivered { .. }) {
             continue;
         }
-        held.retain(|_, own| {
-            timeline.connection(own).closing > entry.at
-                && !timeline.is_disturbed(own, own.at..entry.at)
-        });
+        held.retain(|_, own| timeline.connection(own).closing > entry.at);
         held.insert((entry.message, entry.connection), entry);
-        let of_group = held
-            .values()
-            .filter(|own| own.message % groups == entry.message % groups);
+        let is_of_group = |own: &Entry| own.message % groups == entry.message % groups;
+        if held.values().filter(|own| is_of_group(own)).count() <= limit {
+            continue;
+        }
+        held.retain(|_, own| own.at == entry.at || !timeline.excuses_holder(own, entry.at));
+        let of_group = held.values().filter(|own| is_of_group(own));
         let certain =
-            of_group.filter(|own| own.at == entry.at || !timeline.may_predate(entry, own.at));
+            of_group.filter(|own| own.at == entry.at || !timeline.excuses_delay(entry, own.at));
         let count = certain.count();
         if count > limit && timeline.connection(entry).closing > entry.at {
             let text =

@@ -11,6 +11,7 @@ use broker::{
 use broker_core::{Refusal, UserName, VhostName};
 use tokio::sync::Notify;
 
+use super::body::{body_of, message_of};
 use super::{Role, Workload};
 use crate::environment::network::address_of;
 use crate::environment::scheduler::{current_node, now};
@@ -166,25 +167,6 @@ impl Outbox for Inbox {
         }
         0
     }
-}
-
-/// Returns a body that repeats the message's id.
-fn body_of(message: MessageId, bytes: usize) -> Vec<u8> {
-    message
-        .to_le_bytes()
-        .repeat(1 + bytes / size_of::<MessageId>())
-}
-
-/// Returns the id in a body, and reports a body that no client has written.
-pub(crate) fn message_of(body: &[u8]) -> MessageId {
-    let message = body.first_chunk().map_or(0, |id| u64::from_le_bytes(*id));
-    if body != body_of(message, body.len().saturating_sub(1)) {
-        history::violation(
-            Check::Invented,
-            format!("the body of m{message} is damaged"),
-        );
-    }
-    message
 }
 
 /// How a channel learns that its publishes are accepted.

@@ -8,7 +8,8 @@ use broker::admin::{MessageState, MessageStateFilter};
 use broker::{Broker, Publish};
 use broker_core::{Refusal, VhostName};
 
-use super::connection::{Connection, message_of};
+use super::body::message_of;
+use super::connection::Connection;
 use super::publisher::{body_bytes, commit_buffered};
 use super::{Workload, around, consumer};
 use crate::history::{MessageId, Step};

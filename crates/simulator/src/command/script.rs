@@ -17,19 +17,24 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    pub(super) fn all() -> Self {
+        let first_runs = script::all().into_iter().map(|script| ScriptRun {
+            script,
+            schedule: 0,
+        });
+        Self {
+            first_runs: first_runs.collect(),
+            schedules: SCHEDULES,
+        }
+    }
+
     /// Parses `NAME`, `NAME.SCHEDULE`, or an empty text for all scripts.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let first_runs = if text.is_empty() {
-            let scripts = script::all().into_iter();
-            Vec::from_iter(scripts.map(|script| ScriptRun {
-                script,
-                schedule: 0,
-            }))
-        } else {
-            vec![text.parse()?]
-        };
+        if text.is_empty() {
+            return Ok(Self::all());
+        }
         Ok(Self {
-            first_runs,
+            first_runs: vec![text.parse()?],
             schedules: if text.contains('.') { 1 } else { SCHEDULES },
         })
     }

@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use clap::ValueEnum;
+
+use super::seed::Seed;
 use super::{Options, Outcome};
 use crate::checks::FAILOVER_TIME;
 use crate::coverage;
+use crate::excuse::Excuse;
 
 /// The number of failed seeds whose history is printed. Later ones get one line for each check.
 const HISTORIES_SHOWN: u64 = 3;
@@ -27,6 +31,8 @@ pub(super) struct Totals {
     violations: BTreeMap<String, Vec<String>>,
     /// The number of seeds that have reached each feature and branch.
     reached: BTreeMap<String, u64>,
+    /// How often each excuse has applied, and in how many runs.
+    excused: BTreeMap<String, (u64, u64)>,
 }
 
 impl Totals {
@@ -41,7 +47,7 @@ impl Totals {
     pub(super) fn add(&mut self, name: &str, outcome: &Outcome, options: &Options) {
         let (noun, flag) = if options.aimed.is_some() {
             ("run", "--aimed ")
-        } else if options.script.is_some() {
+        } else if name.parse::<Seed>().is_err() {
             ("script", "--script ")
         } else {
             ("seed", "")
@@ -79,11 +85,14 @@ impl Totals {
         self.faults += summary.faults;
         self.confirmed += summary.confirmed;
         self.switches += summary.switches;
-        self.stalls.extend(
-            options
-                .first
-                .map(|_| (summary.longest_stall_ms, name.to_owned())),
-        );
+        if name.parse::<Seed>().is_ok() {
+            self.stalls
+                .push((summary.longest_stall_ms, name.to_owned()));
+        }
+        for (name, count) in &summary.excused {
+            let (times, runs) = self.excused.entry(name.clone()).or_default();
+            (*times, *runs) = (*times + count, *runs + 1);
+        }
         for name in &summary.reached {
             *self.reached.entry(name.clone()).or_default() += 1;
         }
@@ -118,6 +127,30 @@ impl Totals {
             );
         }
         missing.is_empty()
+    }
+
+    /// Returns a line for each excuse, and the names of those that have never applied.
+    fn excuse_counts(&self) -> (Vec<String>, Vec<String>) {
+        let (mut lines, mut unused) = (Vec::new(), Vec::new());
+        for name in Excuse::value_variants().iter().map(Excuse::to_string) {
+            let (times, runs) = self.excused.get(&name).copied().unwrap_or_default();
+            lines.push(format!("excuse {name}: {times} times in {runs} runs"));
+            unused.extend((times == 0).then_some(name));
+        }
+        (lines, unused)
+    }
+
+    /// Returns whether every excuse has applied.
+    pub(super) fn print_excuses(&self) -> bool {
+        let (lines, unused) = self.excuse_counts();
+        println!("{}", lines.join("\n"));
+        if !unused.is_empty() {
+            println!(
+                "NEVER APPLIED: {}; delete each, or add a script that needs it",
+                unused.join(", ")
+            );
+        }
+        unused.is_empty()
     }
 
     pub(super) fn print(&mut self, options: &Options, seconds: f64) {
@@ -169,4 +202,43 @@ fn print_runs(check: &str, runs: &mut [String]) {
 
 fn is_ignored(check: &str, options: &Options) -> bool {
     options.ignore.iter().any(|own| own.to_string() == check)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::run::Summary;
+
+    #[test]
+    fn excuses_are_summed_over_the_runs_and_an_unused_one_fails_the_coverage() {
+        let (mut totals, options) = (
+            Totals::default(),
+            Options::parse_from(["simulator", "1", "2"]),
+        );
+        let mut add = |excuses: &[Excuse]| {
+            let excused = excuses
+                .iter()
+                .map(|excuse| (excuse.to_string(), 3))
+                .collect();
+            let line = Summary {
+                excused,
+                ..Summary::default()
+            }
+            .to_string();
+            let outcome = Outcome {
+                text: String::new(),
+                summary: line.parse().ok(),
+            };
+            totals.add("1", &outcome, &options);
+            (totals.excuse_counts(), totals.print_excuses())
+        };
+        let (first, others) = Excuse::value_variants().split_first().unwrap();
+        let ((_, unused), is_covered) = add(others);
+        assert_eq!((unused, is_covered), (vec![first.to_string()], false));
+        let ((lines, _), is_covered) = add(Excuse::value_variants());
+        assert!(is_covered);
+        assert_eq!(lines[1], format!("excuse {}: 6 times in 2 runs", others[0]));
+    }
 }

@@ -3,6 +3,7 @@
 use super::{Unmet, not_live};
 use crate::checks::ClassicHome;
 use crate::cluster::{Cluster, Contents, StreamContents};
+use crate::excuse::Excuse;
 use crate::history::{self, Check};
 use crate::pipeline::REMOTE_NODE;
 use crate::queues::Queue;
@@ -53,7 +54,9 @@ pub(super) fn compare_members(
         match contents.iter().find_map(|own| own.queues.get(name)) {
             Some(messages) if messages.is_empty() => {}
             // A classic queue has no replica to repair a message from, and keeps it for an operator.
-            Some(left) if left.iter().all(Option::is_none) && is_damaged_classic() => {}
+            Some(left)
+                if left.iter().all(Option::is_none)
+                    && history::excuses(Excuse::DamagedMessage, is_damaged_classic()) => {}
             Some(left) => {
                 return Err(not_live(format!(
                     "{name} still holds {}",

@@ -133,6 +133,10 @@ struct State {
     unnamed: BTreeMap<usize, u64>,
     /// The blocks that cannot be read until they are written again, by inode and number.
     bad_blocks: Vec<(usize, u64)>,
+    /// The inodes of the files that have been damaged.
+    damaged: BTreeSet<usize>,
+    /// What they held before, and what has been written to them since, until it is taken.
+    endangered: Vec<Vec<u8>>,
     /// The next sync of a file whose path contains this fails, if it has something to write.
     failing_sync: Option<&'static str>,
     has_failed_sync: bool,
@@ -223,6 +227,8 @@ impl SimulatedDisk {
             size_bytes: None,
             unnamed: BTreeMap::new(),
             bad_blocks: Vec::new(),
+            damaged: BTreeSet::new(),
+            endangered: Vec::new(),
             failing_sync: None,
             has_failed_sync: false,
         })))
@@ -471,6 +477,7 @@ impl DiskFile for SimulatedFile {
             self.disk.0.with(|state| state.check_space(growth))?;
         }
         self.remap_blocks(offset..offset + written as u64);
+        self.note_if_damaged(&bytes);
         self.with(|file| file.change(FileChange::Write(offset as usize, bytes)));
         Ok(written)
     }

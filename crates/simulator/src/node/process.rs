@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::amqp_sockets::{self, SimulatedDialer};
 use crate::environment::disk::SimulatedDisk;
 use crate::environment::shared::Shared;
+use crate::excuse::Excuse;
 use crate::history::{self, Check, Event, LEADER_POLL_INTERVAL};
 use crate::pipeline::REMOTE_NODE;
 use crate::plan::{Alarm, Plan};
@@ -129,12 +130,21 @@ impl Process {
                 });
             // The last step of a start loads the queues' segments, while the node already serves.
             let is_of_start = opened.is_err() || why.contains(".segment");
-            if is_rollback
-                || opened.is_err() && (was_full || self.disk.may_be_full())
-                || self.disk.take_failed_sync()
-                || is_of_start && self.control.has_late_damage.with(|has| *has)
-                || is_stopping && lacks_space
-                || self.lacks_groups && (groups_differ || opened.is_err())
+            if history::excuses(Excuse::Divergence, is_rollback)
+                || history::excuses(
+                    Excuse::NoSpace,
+                    opened.is_err() && (was_full || self.disk.may_be_full())
+                        || is_stopping && lacks_space,
+                )
+                || history::excuses(Excuse::FailedWrite, self.disk.take_failed_sync())
+                || history::excuses(
+                    Excuse::DamageDuringStart,
+                    is_of_start && self.control.has_late_damage.with(|has| *has),
+                )
+                || history::excuses(
+                    Excuse::TooFewGroups,
+                    self.lacks_groups && (groups_differ || opened.is_err()),
+                )
             {
                 history::note(text);
             } else {

@@ -3,7 +3,7 @@
 use broker_core::queue::RemovalReason;
 
 use super::removals::in_the_end;
-use super::{FIRST, History, PUBLISHER};
+use super::{FIRST, History, PUBLISHER, again};
 use crate::history::QueueStep::{Converted, Created};
 use crate::history::Step::{Acked, Confirmed, Published, Returned};
 use crate::history::{Check, Event, Place};
@@ -44,11 +44,36 @@ fn a_home_loses_only_the_messages_that_it_had_and_only_without_a_switch() {
 }
 
 #[test]
-fn damage_to_a_home_can_cost_messages_until_the_switch() {
-    let damaged = || copying().then(Event::FilesDamaged(HOME));
-    assert_eq!(in_the_end(&damaged().stored(2).queue_step(Converted)), []);
-    let later = damaged().queue_step(Converted).stored(2);
-    assert_eq!(in_the_end(&later), [Check::Lost]);
+fn damage_to_a_home_can_cost_only_the_messages_in_damaged_files_and_only_until_the_switch() {
+    let damaged = |messages: &[u64]| {
+        let damaged = copying().then(Event::FilesDamaged(HOME));
+        damaged.then(Event::InDamagedFile(HOME, messages.to_vec()))
+    };
+    let written = |history: History| history.stored(2).then(Event::InDamagedFile(HOME, vec![2]));
+    assert_eq!(
+        in_the_end(&written(damaged(&[1])).queue_step(Converted)),
+        []
+    );
+    for wrong in [
+        damaged(&[]),
+        damaged(&[1]).stored(2),
+        written(damaged(&[1]).queue_step(Converted)),
+    ] {
+        assert_eq!(in_the_end(&wrong), [Check::Lost]);
+    }
+}
+
+#[test]
+fn a_damaged_home_forgets_an_ack_only_in_a_restart() {
+    let damaged = || {
+        copying()
+            .delivered(1)
+            .steps(2, 1, &[Acked])
+            .then(Event::FilesDamaged(HOME))
+    };
+    let repeated = |history: History| history.steps(1, 1, &[again(0)]);
+    repeated(damaged()).violates(&[Check::Duplicate]);
+    repeated(damaged().then(Event::Ended(HOME))).violates(&[]);
 }
 
 #[test]

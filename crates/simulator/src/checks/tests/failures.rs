@@ -108,14 +108,14 @@ fn a_count_may_stay_below_the_plain_one_but_not_exceed_it() {
 }
 
 #[test]
-fn only_plain_counting_must_count_a_crash() {
+fn a_crash_counts_under_both_rules() {
     let crashed = |history: History| {
         let held = history.stored(1).delivered(1).wait(500);
         let lost = held.fault(2).then(Event::Ended(2));
         lost.copy_step(1, Dispatched).steps(3, 1, &[again(0)])
     };
     crashed(History::of(Queue::Retries)).violates(&[Check::CrashCount]);
-    crashed(isolating(Queue::Retries)).violates(&[]);
+    crashed(isolating(Queue::Retries)).violates(&[Check::CrashCount]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::{Election, Entry, NEVER, Period, Timeline, overlap};
+use crate::excuse::Excuse;
 use crate::history::{LEADER_POLL_INTERVAL, Place};
 use crate::queues::Queue;
 use crate::role::Role;
@@ -361,8 +362,18 @@ impl Timeline {
         })
     }
 
+    /// Returns whether a fault may have taken this delivery from its client before a time.
+    pub(in crate::checks) fn excuses_holder(&self, delivery: &Entry, until: Duration) -> bool {
+        self.excuses(
+            Excuse::DisturbedHolder,
+            self.is_disturbed(delivery, delivery.at..until),
+        )
+    }
+
     /// Returns whether a delivery may have left its queue before `time` and been delayed.
-    pub(in crate::checks) fn may_predate(&self, delivery: &Entry, time: Duration) -> bool {
-        self.connection(delivery).opened < time && self.is_disturbed(delivery, time..delivery.at)
+    pub(in crate::checks) fn excuses_delay(&self, delivery: &Entry, time: Duration) -> bool {
+        let applies = self.connection(delivery).opened < time
+            && self.is_disturbed(delivery, time..delivery.at);
+        self.excuses(Excuse::DelayedDelivery, applies)
     }
 }

@@ -45,6 +45,9 @@ impl State {
 
     fn inflict(&mut self, (path, inode): &(PathBuf, usize), damage: Damage, at: usize) -> String {
         let file = &mut self.files[*inode];
+        if self.damaged.insert(*inode) {
+            self.endangered.push(file.current.clone());
+        }
         let change = match damage {
             Damage::FlippedBit => Some(FileChange::Write(
                 at,
@@ -78,6 +81,11 @@ impl State {
 }
 
 impl SimulatedDisk {
+    /// Returns what has been in damaged files since the last call. Any part of it may be unreadable.
+    pub(crate) fn take_endangered(&self) -> Vec<Vec<u8>> {
+        self.0.with(|state| std::mem::take(&mut state.endangered))
+    }
+
     /// Flips a bit in each segment, or sometimes truncates it there. Returns what it did.
     pub(crate) fn damage_segments(&self) -> Vec<String> {
         self.0.with(|state| {
@@ -202,6 +210,15 @@ impl SimulatedFile {
         } else {
             Ok(())
         }
+    }
+
+    /// Notes bytes that are written to this file, if it is damaged.
+    pub(super) fn note_if_damaged(&self, bytes: &[u8]) {
+        self.disk.0.with(|state| {
+            if state.damaged.contains(&self.inode) {
+                state.endangered.push(bytes.to_vec());
+            }
+        });
     }
 
     /// A device replaces a bad block when it is written.
