@@ -51,6 +51,7 @@ fn follow(driver: &mut Driver<'_>, instruction: &Instruction) -> Result<(), Stri
         Instruction::Expect(condition) => expect(driver, *condition, CONDITION_TIME)?,
         Instruction::ExpectWithin(time, condition) => expect(driver, *condition, *time)?,
         Instruction::Wait(time) => driver.run_for(*time),
+        Instruction::Recover => driver.await_recovery().map_err(|(_, why)| why)?,
         Instruction::Use(queue) => driver.queue = *queue,
         Instruction::StartWorkers => {
             for role in consumer_roles(driver.queue) {

@@ -7,6 +7,7 @@
 mod acks;
 mod clocks;
 mod conversions;
+mod crashes;
 mod dead_letters;
 mod failed_writes;
 mod failures;
@@ -52,6 +53,8 @@ pub(crate) enum Instruction {
     /// The same, for at most this time.
     ExpectWithin(Duration, Condition),
     Wait(Duration),
+    /// Waits until the cluster is healthy, so that the earlier faults excuse nothing that follows.
+    Recover,
     /// The following acts and conditions concern this queue.
     Use(Queue),
     /// Starts the consumers that the queue has in a seed. They connect to random nodes, again and again.
@@ -172,6 +175,7 @@ pub(crate) fn all() -> Vec<Script> {
         acks::all(),
         clocks::all(),
         conversions::all(),
+        crashes::all(),
         dead_letters::all(),
         failed_writes::all(),
         failures::all(),
