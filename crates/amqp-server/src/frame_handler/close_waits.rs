@@ -1,8 +1,5 @@
 //! Withholds `close-ok` until a channel's publishes without confirms are stored.
 //!
-//! The channel itself closes at once, so its deliveries are requeued. Only the reply waits. The
-//! exception is a channel with deferred acks, which keeps those deliveries until the acks are due.
-//!
 //! If a message is lost, the whole connection is closed with the error, and no `close-ok` follows.
 //! Closing only the channel would not reach the application: amqplib ignores a `channel.close` that
 //! crosses its own, and so does pika while it closes its connection.
@@ -11,7 +8,7 @@ use std::future::{pending, ready};
 
 use broker::Channel;
 use broker_core::Refusal;
-use futures::future::{BoxFuture, FutureExt, join_all};
+use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustc_hash::FxHashMap;
 
@@ -58,48 +55,25 @@ impl CloseWaits {
     }
 }
 
-fn store_wait_of(channel: &mut Channel) -> Option<StoreWait> {
-    let wait = channel.store_wait()?;
-    Some(wait.boxed())
-}
-
-/// Closes a channel that the client has closed. Returns what its `close-ok` must wait for.
-async fn close(mut channel: Channel) -> Option<StoreWait> {
-    let stored = store_wait_of(&mut channel);
-    if !channel.begin_close().await {
-        return match channel.close_for_client().await {
-            Ok(()) => stored,
-            failure => Some(ready(failure).boxed()),
-        };
-    }
-    let wait = async move {
-        channel.wait_for_deferred_acks().await;
-        channel.close_for_client().await?;
-        stored.unwrap_or_else(|| ready(Ok(())).boxed()).await
-    };
-    Some(wait.boxed())
-}
-
 impl FrameHandler {
     /// Closes an open channel for the client, and replies when its publishes are stored.
     pub(crate) async fn close_for_client(&mut self, number: u16) {
         let mut wait = None;
         if let Some(open) = self.channels.close_by_client(number) {
-            wait = close(open.channel).await;
+            wait = open.channel.close_for_client().await;
         }
         self.reply_when_stored(number, wait);
     }
 
     /// Closes all channels, because the client closes its connection.
     pub(crate) async fn close_all_for_client(&mut self) {
-        self.session.stop_deliveries();
         self.partial = None;
-        let closing = self.channels.take_all().into_iter().map(|open| async {
-            let number = open.channel.number();
-            Some((number, close(open.channel).await?))
-        });
-        // Close them concurrently, because each may wait for its acks to be committed.
-        for (number, wait) in join_all(closing).await.into_iter().flatten() {
+        let channels = self
+            .channels
+            .take_all()
+            .into_iter()
+            .map(|open| open.channel);
+        for (number, wait) in self.session.close_for_client(channels.collect()).await {
             self.close_waits.get_or_insert_default().start(number, wait);
         }
         self.start_all_store_waits();
@@ -140,7 +114,7 @@ impl FrameHandler {
 
     /// Keeps the wait of a channel that the server is about to close.
     pub(super) fn keep_store_wait(&mut self, channel: &mut Channel) {
-        if let Some(wait) = store_wait_of(channel) {
+        if let Some(wait) = channel.store_wait() {
             let waits = self.close_waits.get_or_insert_default();
             waits.closed_by_server.insert(channel.number(), wait);
         }
@@ -156,7 +130,7 @@ impl FrameHandler {
     /// Starts the waits of all channels, because the connection closes.
     pub(super) fn start_all_store_waits(&mut self) {
         for open in self.channels.all_open() {
-            if let Some(wait) = store_wait_of(&mut open.channel) {
+            if let Some(wait) = open.channel.store_wait() {
                 let waits = self.close_waits.get_or_insert_default();
                 waits.start(open.channel.number(), wait);
             }

@@ -9,6 +9,7 @@ use broker::{
     Broker, Channel, MessageView, Outbox, Outgoing, Publish, Session, SessionOptions, Signal,
 };
 use broker_core::{Refusal, UserName, VhostName};
+use futures::future::{join_all, try_join_all};
 use tokio::sync::Notify;
 
 use super::body::{body_of, message_of};
@@ -588,87 +589,90 @@ impl Connection {
     }
 
     /// Records why the client has ended, and closes.
-    pub(super) async fn end(mut self, ended: &Result<(), Refusal>) {
+    pub(super) async fn end(self, ended: &Result<(), Refusal>) {
         if let Err(refusal) = ended {
-            self.fail(refusal);
+            record_failure(self.id, refusal);
         }
         self.shut_down(ended.is_ok()).await;
-    }
-
-    fn fail(&mut self, refusal: &Refusal) {
-        // No `close-ok` confirms the publishes of a channel that the broker has closed.
-        if let Mode::Plain(published) = &mut self.mode {
-            published.clear();
-        }
-        history::record(Event::Failed(self.id));
-        history::note(format!("c{} is closed by its node: {refusal}", self.id));
-        if matches!(refusal, Refusal::ClosedByOperator { .. }) {
-            history::record(Event::ClosedByOperator(self.id));
-        }
     }
 
     pub(super) async fn close(self) {
         self.shut_down(true).await;
     }
 
-    /// Waits until the deferred acks are due.
-    ///
-    /// # Errors
-    /// The broker closes the connection first.
-    async fn await_deferred_acks(&mut self) -> Result<(), Refusal> {
-        loop {
-            tokio::select! {
-                biased;
-                () = self.channel.wait_for_deferred_acks() => return Ok(()),
-                signal = self.session.next_signal() => {
-                    if let Signal::CloseConnection { refusal } = signal {
-                        return Err(refusal);
-                    }
-                }
-            }
-        }
-    }
-
-    /// Closes the channels and the connection, or sometimes just drops the connection. An answered
-    /// close confirms what was published without confirms.
+    /// Closes the channels and the connection, or sometimes just drops the connection.
     async fn shut_down(mut self, is_by_client: bool) {
         self.begin_closing();
         self.end_turn();
-        if !self.has_crashed && (!self.may_drop || rand::random_bool(0.8)) {
-            let stored = self.publishing_channel().store_wait();
-            if let Some(second) = self.second.take() {
-                second.close().await;
-            }
-            let mut awaited = Ok(());
-            if is_by_client && self.channel.begin_close().await {
-                awaited = self.await_deferred_acks().await;
-            }
-            if let Err(refusal) = &awaited {
-                self.fail(refusal);
-            }
-            let closed = self.channel.close_for_client().await;
-            // A node that closes a connection keeps its acks only for as long as it waits for it.
-            if closed.is_ok() && (is_by_client || !has_stopped_waiting(current_node())) {
-                history::record(Event::Closed(self.id));
-            }
-            // A connection that the broker has closed gets no answer, and waits for none.
-            let outcome = match (stored, awaited.and(closed)) {
-                (Some(_), Ok(())) if !is_by_client => return self.session.close().await,
-                (Some(stored), Ok(())) => stored.await,
-                (_, outcome) => outcome,
-            };
-            match (outcome, self.mode) {
-                (Ok(()), Mode::Plain(published)) => {
-                    for message in published {
-                        self.inbox.record(message, Step::Confirmed);
+        let Self {
+            id,
+            broker,
+            session,
+            channel,
+            second,
+            inbox,
+            mode,
+            ..
+        } = self;
+        let channels = Vec::from_iter(second.into_iter().chain([channel]));
+        if self.has_crashed || self.may_drop && rand::random_bool(0.2) {
+            return session.close().await;
+        }
+        if is_by_client {
+            match close_for_client(&session, channels).await {
+                Ok(()) => {
+                    history::record(Event::Closed(id));
+                    // `close-ok` confirms what was published without confirms.
+                    if let Mode::Plain(published) = mode {
+                        published
+                            .into_iter()
+                            .for_each(|message| inbox.record(message, Step::Confirmed));
                     }
                 }
-                (Ok(()), _) => {}
-                (Err(refusal), _) => {
-                    history::note(format!("c{} fails to close: {refusal}", self.id))
+                Err(CloseFailure::Lost(refusal)) => {
+                    history::note(format!("c{id} fails to close: {refusal}"))
                 }
+                Err(CloseFailure::Interrupted(refusal)) => record_failure(id, &refusal),
+            }
+        } else {
+            join_all(channels.into_iter().map(Channel::close)).await;
+            // A node that closes a connection keeps its acks only for as long as it waits for it.
+            if broker.fatal_error().is_none() && !has_stopped_waiting(current_node()) {
+                history::record(Event::Closed(id));
             }
         }
-        self.session.close().await;
+        session.close().await;
+    }
+}
+
+/// Why a client gets no `close-ok`.
+enum CloseFailure {
+    /// A publish or an ack may be lost.
+    Lost(Refusal),
+    /// The broker has closed the connection first.
+    Interrupted(Refusal),
+}
+
+async fn close_for_client(session: &Session, channels: Vec<Channel>) -> Result<(), CloseFailure> {
+    let waits = session.close_for_client(channels).await;
+    let interruption = async {
+        loop {
+            if let Signal::CloseConnection { refusal } = session.next_signal().await {
+                return refusal;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        stored = try_join_all(waits.into_iter().map(|(_, wait)| wait)) => stored.map(drop).map_err(CloseFailure::Lost),
+        refusal = interruption => Err(CloseFailure::Interrupted(refusal)),
+    }
+}
+
+fn record_failure(connection: ConnectionId, refusal: &Refusal) {
+    history::record(Event::Failed(connection));
+    history::note(format!("c{connection} is closed by its node: {refusal}"));
+    if matches!(refusal, Refusal::ClosedByOperator { .. }) {
+        history::record(Event::ClosedByOperator(connection));
     }
 }

@@ -79,7 +79,7 @@ impl Channel {
     ///
     /// [`Channel::close`] would requeue those messages too, so call
     /// [`Channel::wait_for_deferred_acks`] before it.
-    pub async fn begin_close(&mut self) -> bool {
+    pub(super) async fn begin_close(&mut self) -> bool {
         self.end_turn();
         if !self.state.deliveries.lock().has_deferred_acks() {
             return false;
