@@ -28,7 +28,7 @@ use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
 use crate::faults;
-use crate::history::{self, Check, Event, Step};
+use crate::history::{self, Check, Event, Step, Unmet};
 use crate::node::Task;
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
 use crate::plan::{Course, Finale, Machine, Plan, REMOTE, Scenario};
@@ -50,9 +50,6 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
 const RETRY_WAIT_FACTOR: u32 = 8;
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(1_800);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
-
-/// A state that was not reached, with the rule that demands it.
-type Unmet = (Check, String);
 
 /// Runs the plan. Returns whether it came to the end, with all queues empty.
 pub(crate) fn run(plan: Arc<Plan>) -> bool {

@@ -10,8 +10,7 @@ pub(crate) struct EpochEndRecorder;
 
 impl<S: tracing::Subscriber> Layer<S> for EpochEndRecorder {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        if event.metadata().target().ends_with("epochs")
-            && text_of(event, "message") == "giving up on the clients of a node"
+        if event.metadata().name() == "epoch-ending"
             && let Ok(node) = text_of(event, "node").parse()
         {
             history::record(Event::EpochEnding(node));

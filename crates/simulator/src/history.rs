@@ -167,6 +167,9 @@ impl fmt::Display for Check {
     }
 }
 
+/// A state that was not reached, with the rule that demands it.
+pub(crate) type Unmet = (Check, String);
+
 /// What happens to a message on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {

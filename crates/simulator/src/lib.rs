@@ -36,6 +36,8 @@ mod director;
 mod enumeration;
 mod environment;
 mod epoch_ends;
+#[cfg(test)]
+mod every_check;
 mod excuse;
 mod faults;
 mod history;

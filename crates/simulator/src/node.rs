@@ -1,6 +1,7 @@
 //! One machine: its disk, its clock, and the broker process that may be running on it.
 
 mod amqp_sockets;
+mod failure;
 mod process;
 mod restore;
 

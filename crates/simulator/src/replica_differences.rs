@@ -6,16 +6,13 @@ use crate::coverage::text_of;
 use crate::environment::scheduler::current_node;
 use crate::history::{self, Check};
 
-/// A part of the message that the broker logs.
-const DIFFERS: &str = "replica differs from those of the other members";
-
 pub(crate) struct DifferenceRecorder {
     pub(crate) has_disk_damage: bool,
 }
 
 impl<S: tracing::Subscriber> Layer<S> for DifferenceRecorder {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        if !self.has_disk_damage && text_of(event, "message").contains(DIFFERS) {
+        if !self.has_disk_damage && event.metadata().name() == "replica-differs" {
             let (queue, messages) = (text_of(event, "queue"), text_of(event, "messages"));
             let text = format!(
                 "node {} differs in {messages} messages of {queue}",

@@ -98,6 +98,8 @@ struct Waiting {
     logged: String,
     /// The text for the probes, which need no login and so name nothing of a tenant.
     public: String,
+    /// Whether only `sluicemq accept-loss` may end the wait.
+    needs_consent: bool,
 }
 
 /// Runs rounds until one returns no obstacle. Returns false if the caller has gone first.
@@ -113,6 +115,7 @@ fn run_rounds(
             tracing::error!("{}", why.logged);
         }
         startup.set_obstacle(Some(why.public));
+        startup.set_awaits_consent(why.needs_consent);
         let paused = wait_for(async {
             tokio::time::sleep(ROUND_PAUSE).await;
             Some(())
@@ -122,6 +125,7 @@ fn run_rounds(
         }
     }
     startup.set_obstacle(None);
+    startup.set_awaits_consent(false);
     Ok(true)
 }
 
@@ -423,6 +427,7 @@ impl MemberRecovery<'_> {
         Waiting {
             logged: format!("{start} {what}: {step}"),
             public: format!("{start} what its log names: {step}"),
+            needs_consent: matches!(obstacle, Obstacle::NoCopy),
         }
     }
 

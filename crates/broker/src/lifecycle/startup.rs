@@ -1,5 +1,6 @@
 //! Describes what a starting node is waiting for, so that the HTTP listeners can report it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -12,6 +13,7 @@ pub struct Startup {
     node: Arc<OnceLock<WeakNode>>,
     /// What keeps a member from recovering its damaged files, or from finishing an upgrade.
     obstacle: Arc<Mutex<Option<String>>>,
+    awaits_consent: Arc<AtomicBool>,
 }
 
 impl Startup {
@@ -21,6 +23,15 @@ impl Startup {
 
     pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
         *self.obstacle.lock() = obstacle;
+    }
+
+    pub(crate) fn set_awaits_consent(&self, awaits_consent: bool) {
+        self.awaits_consent.store(awaits_consent, Ordering::Relaxed);
+    }
+
+    /// Returns whether the node asks its operator to run `sluicemq accept-loss`.
+    pub fn awaits_consent(&self) -> bool {
+        self.awaits_consent.load(Ordering::Relaxed)
     }
 
     /// Returns one line that says what the node is waiting for.

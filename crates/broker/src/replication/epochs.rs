@@ -292,7 +292,7 @@ impl Epochs {
                 continue;
             };
             if self.propose_epoch_change(EpochChange::End { node, number }) {
-                tracing::warn!(node = node.0, why, "giving up on the clients of a node");
+                tracing::warn!(name: "epoch-ending", node = node.0, why, "giving up on the clients of a node");
             }
             return;
         }

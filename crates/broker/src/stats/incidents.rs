@@ -451,6 +451,7 @@ fn log_incident(incident: &Incident) {
              it continues with what was readable. Check the disk"
         ),
         IncidentKind::ReplicaDiffers { messages } => tracing::error!(
+            name: "replica-differs",
             %vhost, %queue, messages,
             "this node's replica differs from those of the other members; check the disks, and run \
              `sluicectl doctor` if no repair follows"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bridge::{Bridges, BridgesOptions};
-use broker::{Broker, BrokerOptions, FatalError, OpenError, Startup};
+use broker::{Broker, BrokerOptions, OpenError, Startup};
 use broker_core::Refusal;
 use cluster::Network;
 use tokio::runtime::Handle;
@@ -13,10 +13,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::amqp_sockets::{self, SimulatedDialer};
+use super::failure::{self, Circumstances, Failure};
 use crate::environment::disk::SimulatedDisk;
 use crate::environment::shared::Shared;
-use crate::excuse::Excuse;
-use crate::history::{self, Check, Event, LEADER_POLL_INTERVAL};
+
+use crate::history::{self, Event, LEADER_POLL_INTERVAL, Record};
 use crate::pipeline::REMOTE_NODE;
 use crate::plan::{Alarm, Plan};
 use crate::{accounting, places};
@@ -94,68 +95,51 @@ impl Process {
     pub(super) async fn main(&self, options: BrokerOptions) {
         STOPPING.with(|nodes| nodes.remove(&self.number));
         tokio::time::sleep(rand::random_range(Duration::ZERO..START_TIME_MAX)).await;
-        let was_full = self.disk.may_be_full();
-        let opened = self.open(options).await;
-        let mut is_stopping = false;
-        let ended = match &opened {
-            Err(error) => Err(error.to_string()),
-            Ok(broker) => {
+        let mut was_full = self.disk.may_be_full();
+        // Declared here, so that the broker outlives the wait below.
+        let broker;
+        let ended = match self.open(options).await {
+            Err(error) => Err(Failure::Start(error)),
+            Ok(opened) => {
+                broker = opened;
                 let own = Some(broker.clone());
                 self.control.opened.with(|opened| *opened = own);
-                match self.serve(broker).await {
+                match self.serve(&broker).await {
                     Ok(links) => {
-                        is_stopping = true;
-                        self.stop(broker, links).await
+                        was_full = self.disk.may_be_full();
+                        self.stop(&broker, links).await.map_err(Failure::Stop)
                     }
-                    Err(why) => Err(why),
+                    Err(failure) => Err(failure),
                 }
             }
         };
-        if let Err(why) = ended {
-            history::record(Event::FatalError(self.number));
-            let text = format!("node {} failed: {why}", self.number);
-            // A start needs free space, and a stop does not wait for it.
-            let lacks_space = why.contains(&std::io::ErrorKind::StorageFull.to_string());
-            // The fatal error must be what ended the process, directly or within a refusal.
-            let fatal = opened.as_ref().ok().and_then(Broker::fatal_error);
-            let groups_differ = fatal.is_some_and(|error| {
-                matches!(error, FatalError::GroupsDiffer(_)) && why.contains(&error.to_string())
-            });
-            // Only a majority that has passed over an unreadable tail may make a member roll back.
-            let is_rollback = why.contains("history has diverged")
-                && history::read(|records| {
-                    records
-                        .iter()
-                        .any(|own| matches!(own.event, Event::UnreadableTail(_)))
-                });
-            // The last step of a start loads the queues' segments, while the node already serves.
-            let is_of_start = opened.is_err() || why.contains(".segment");
-            if history::excuses(Excuse::Divergence, is_rollback)
-                || history::excuses(
-                    Excuse::NoSpace,
-                    opened.is_err() && (was_full || self.disk.may_be_full())
-                        || is_stopping && lacks_space,
-                )
-                || history::excuses(Excuse::FailedWrite, self.disk.take_failed_sync())
-                || history::excuses(
-                    Excuse::DamageDuringStart,
-                    is_of_start && self.control.has_late_damage.with(|has| *has),
-                )
-                || history::excuses(
-                    Excuse::TooFewGroups,
-                    self.lacks_groups && (groups_differ || opened.is_err()),
-                )
-            {
-                history::note(text);
-            } else {
-                history::violation(Check::FatalStop, text);
-            }
-            if opened.is_err() {
+        if let Err(failure) = ended {
+            self.record_failure(&failure, was_full);
+            if matches!(failure, Failure::Start(_)) {
                 tokio::time::sleep(RESTART_DELAY).await;
             }
         }
         self.set_phase(Phase::Exited);
         std::future::pending().await
+    }
+
+    fn record_failure(&self, failure: &Failure, was_full: bool) {
+        history::record(Event::FatalError(self.number));
+        let is_tail = |record: &Record| matches!(record.event, Event::UnreadableTail(_));
+        let faults = Circumstances {
+            lacks_space: was_full || self.disk.may_be_full(),
+            has_failed_sync: self.disk.take_failed_sync(),
+            has_late_damage: self.control.has_late_damage.with(|has| *has),
+            lacks_groups: self.lacks_groups,
+            has_unreadable_tail: history::read(|records| records.iter().any(is_tail)),
+        };
+        match failure::judge(self.number, failure, faults) {
+            Ok(excuse) => {
+                history::note(format!("node {} failed: {failure}", self.number));
+                history::record(Event::Excused(excuse));
+            }
+            Err((check, text)) => history::violation(check, text),
+        }
     }
 
     async fn open(&self, options: BrokerOptions) -> Result<Broker, OpenError> {
@@ -178,7 +162,7 @@ impl Process {
             loop {
                 tokio::time::sleep(RESTART_DELAY).await;
                 record_tail();
-                let asks = startup.describe().contains("sluicemq accept-loss");
+                let asks = startup.awaits_consent();
                 asks_since = asks.then(|| asks_since.unwrap_or_else(Instant::now));
                 let is_stuck = asks_since.is_some_and(|since| since.elapsed() >= CONSENT_AFTER);
                 self.set_phase(if is_stuck {
@@ -202,16 +186,22 @@ impl Process {
     }
 
     /// Serves until the node is asked to stop, or fails.
-    async fn serve(&self, broker: &Broker) -> Result<Option<Bridges>, String> {
-        let links = self.start_links(broker).await?;
+    async fn serve(&self, broker: &Broker) -> Result<Option<Bridges>, Failure> {
+        let links =
+            self.start_links(broker)
+                .await
+                .map_err(|refusal| match broker.fatal_error() {
+                    Some(error) => Failure::Running(error.clone()),
+                    None => Failure::Other(refusal.to_string()),
+                })?;
         history::note(format!("node {} serves", self.number));
         self.set_phase(Phase::Serving(broker.clone(), Handle::current()));
         let accepting = amqp_sockets::accept(broker, &*self.network, &self.plan);
         tokio::select! {
-            why = broker.failed() => Err(why.to_string()),
-            why = follow_maintenance(broker, &self.control) => Err(why),
-            why = follow_alarms(broker, &self.control) => Err(why),
-            why = accepting, if self.number == REMOTE_NODE => Err(why),
+            why = broker.failed() => Err(Failure::Running(why)),
+            why = follow_maintenance(broker, &self.control) => Err(Failure::Other(why)),
+            why = follow_alarms(broker, &self.control) => Err(Failure::Other(why)),
+            why = accepting, if self.number == REMOTE_NODE => Err(Failure::Other(why)),
             () = record_standing(broker, self.number), if broker.cluster_node().is_some() => {
                 unreachable!("it never returns")
             }
@@ -226,14 +216,13 @@ impl Process {
         }
     }
 
-    async fn start_links(&self, broker: &Broker) -> Result<Option<Bridges>, String> {
+    async fn start_links(&self, broker: &Broker) -> Result<Option<Bridges>, Refusal> {
         if self.plan.pipeline.is_none() && !self.plan.has_scripted_clients()
             || self.number == REMOTE_NODE
         {
             return Ok(None);
         }
-        let paused = bridge::pause_after_restore(broker, &[]).await;
-        paused.map_err(|refusal| refusal.to_string())?;
+        bridge::pause_after_restore(broker, &[]).await?;
         let options = BridgesOptions {
             cluster_name: "simulated".to_owned(),
             is_cluster_name_configured: true,
@@ -246,7 +235,7 @@ impl Process {
         ))
     }
 
-    async fn stop(&self, broker: &Broker, links: Option<Bridges>) -> Result<(), String> {
+    async fn stop(&self, broker: &Broker, links: Option<Bridges>) -> Result<(), OpenError> {
         self.set_phase(Phase::Stopping);
         STOPPING.with(|nodes| nodes.insert(self.number, StopStage::ClosingConnections));
         history::record(Event::Stopping(self.number));
@@ -258,7 +247,7 @@ impl Process {
         broker.close_connections(Refusal::ClosedByOperator { reason });
         tokio::time::sleep(CLOSE_TIME).await;
         STOPPING.with(|nodes| nodes.insert(self.number, StopStage::ShuttingDown));
-        broker.shutdown().await.map_err(|error| error.to_string())?;
+        broker.shutdown().await?;
         history::record(Event::Stopped(self.number));
         Ok(())
     }

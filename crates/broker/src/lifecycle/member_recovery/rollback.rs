@@ -88,6 +88,7 @@ pub(super) fn run_if_diverged(
             Ok(comparison.is_none().then(|| super::Waiting {
                 logged: OBSTACLE.to_owned(),
                 public: OBSTACLE.to_owned(),
+                needs_consent: false,
             }))
         })?;
         let comparison = comparison.ok_or_else(|| failed(io::ErrorKind::Interrupted.into()))?;
