@@ -108,10 +108,11 @@ mod tests {
     use broker_core::{QueueName, Timestamp, VhostName};
 
     use super::*;
+    use crate::every_check::witness;
 
     fn violated(balance: MessageBalance, drops: &[DroppedMessages]) -> Vec<Check> {
         let violations = judge(&[("work", balance)], drops);
-        Vec::from_iter(violations.into_iter().map(|(check, _)| check))
+        Vec::from_iter(violations.into_iter().map(|(check, _)| witness(check)))
     }
 
     #[test]

@@ -299,3 +299,33 @@ fn read_logs(plan: &Plan, filter: Option<Targets>) {
         .with(lines.with_filter(without_openraft(filter.unwrap_or_default())))
         .init();
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::every_check::{run_tests, witness};
+    use crate::plan::operations::CLIENT;
+    use crate::plan::script::Instruction::{ExpectWithin, Panic};
+    use crate::plan::script::{Condition, Script, ScriptRun};
+
+    #[test]
+    #[ignore = "a simulation needs a process of its own, which the next test starts"]
+    fn failing_script() {
+        let never = ExpectWithin(Duration::from_millis(100), Condition::Confirms(1));
+        let script = Script::new("failing", Queue::Work, &[Panic(CLIENT), never]);
+        let schedule = 0;
+        run(ScriptRun { script, schedule }.into_plan(), 0, &[], None);
+        std::process::exit(0);
+    }
+
+    #[test]
+    fn a_panic_and_an_unmet_expectation_fail_a_run() {
+        let output = run_tests(&["--ignored", "--exact", "run::tests::failing_script"]);
+        let summary: Summary = output.lines().last().unwrap().parse().expect(&output);
+        let checks = [Check::Panic, Check::Script].map(witness);
+        assert_eq!(
+            summary.violated,
+            checks.map(|check| check.to_string()).into()
+        );
+    }
+}

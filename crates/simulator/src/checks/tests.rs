@@ -13,6 +13,8 @@ use std::time::Duration;
 use broker_core::queue::RemovalReason;
 
 use super::{Setup, Verdict};
+use crate::every_check::witness;
+use crate::excuse::Excuse;
 use crate::history::Step::{
     Acked, Buffered, Confirmed, Keyed, Published, Rejected, Requeued, Returned,
 };
@@ -20,7 +22,8 @@ use crate::history::{
     Answer, Check, ConnectionId, CopyStep, Event, Incarnation, MessageId, Place, QueueStep, Record,
     Request, Step,
 };
-use crate::queues::{LENGTH_LIMIT, PREFETCH, Queue};
+use crate::pipeline::Pipeline;
+use crate::queues::{LENGTH_LIMIT, PREFETCH, PUBLISH_WINDOW, Queue};
 use crate::role::Role;
 
 const PUBLISHER: ConnectionId = 1;
@@ -31,15 +34,23 @@ const FIRST: Step = Step::Delivered {
 };
 
 fn judge(records: &[Record], is_drained: bool) -> Verdict {
-    let (group_size, pipeline) = (3, None);
-    super::judge(
+    judge_with(records, None, is_drained)
+}
+
+fn judge_with(records: &[Record], pipeline: Option<&Pipeline>, is_drained: bool) -> Verdict {
+    let group_size = 3;
+    let verdict = super::judge(
         records,
         Setup {
             group_size,
             pipeline,
         },
         is_drained,
-    )
+    );
+    for violation in &verdict.violations {
+        witness(violation.check);
+    }
+    verdict
 }
 
 fn again(count: u32) -> Step {
@@ -546,4 +557,51 @@ fn a_first_delivery_has_the_flag_only_after_the_crash_of_a_busy_queue() {
         unfounded(flags(busy.fault(1).then(Event::Stopped(1)), 1)),
         1
     );
+}
+
+#[test]
+fn a_queue_exceeds_its_capacity_only_by_the_unconfirmed_messages_of_its_publishers() {
+    let most = (LENGTH_LIMIT + 1 + Queue::Capacity.publishers() * PUBLISH_WINDOW) as u64;
+    let full = (1..=most).fold(History::of(Queue::Capacity), History::confirmed);
+    full.violates(&[]);
+    full.clone()
+        .confirmed(most + 1)
+        .violates(&[Check::Capacity]);
+    full.steps(2, 1, &[FIRST, Acked])
+        .confirmed(most + 1)
+        .violates(&[]);
+}
+
+#[test]
+fn the_cluster_gives_up_only_on_a_node_that_has_not_recovered_from_a_fault() {
+    let given_up = |history: History| history.then(Event::EpochEnding(2));
+    let idle = || History::of(Queue::Work);
+    given_up(idle().fault(2)).violates(&[]);
+    given_up(idle().fault(3)).violates(&[Check::HealthyEpoch]);
+    given_up(idle().fault(2).then(Event::Recovered)).violates(&[Check::HealthyEpoch]);
+}
+
+#[test]
+fn an_excuse_counts_only_where_a_check_would_fail_without_it() {
+    let excuses = |history: History| Vec::from_iter(judge(&history.records, false).excuses);
+    let disturbed = || {
+        History::of(Queue::Work)
+            .confirmed(1)
+            .steps(2, 1, &[FIRST])
+            .fault(2)
+    };
+    let redelivered = |history: History| history.steps(3, 1, &[again(1)]);
+    assert_eq!(excuses(disturbed()), []);
+    assert_eq!(
+        excuses(redelivered(disturbed().steps(2, 1, &[Requeued]))),
+        []
+    );
+    assert_eq!(
+        excuses(redelivered(disturbed())),
+        [(Excuse::DisturbedHolder, 1)]
+    );
+    let recorded = disturbed()
+        .then(Event::Drained)
+        .then(Event::Excused(Excuse::NoSpace));
+    assert_eq!(excuses(recorded), [(Excuse::NoSpace, 1)]);
 }

@@ -15,6 +15,16 @@ pub(super) fn compare_members(
 ) -> Result<(), Unmet> {
     let contents = cluster.query(Contents::of).map_err(not_live)?;
     let nodes = Vec::from_iter(cluster.numbers().into_iter().zip(&contents));
+    require_equal(&nodes)?;
+    let mut queues = cluster
+        .plan
+        .queues
+        .iter()
+        .filter(|queue| must_be_empty(**queue));
+    queues.try_for_each(|queue| require_empty(&contents, *queue))
+}
+
+fn require_equal(nodes: &[(u64, &Contents)]) -> Result<(), Unmet> {
     for (at, (node, own)) in nodes.iter().enumerate() {
         for (other, theirs) in &nodes[..at] {
             if own.metadata != theirs.metadata {
@@ -33,42 +43,38 @@ pub(super) fn compare_members(
             }
         }
     }
-    for queue in cluster
-        .plan
-        .queues
-        .iter()
-        .filter(|queue| must_be_empty(**queue))
-    {
-        let name = queue.name();
-        let mut unacked = contents.iter().flat_map(|own| &own.unacked);
-        if let Some((_, message)) = unacked.find(|(own, _)| own == name) {
-            let text =
-                format!("m{message} of {name} is unacknowledged, although no client holds it");
-            return Err((Check::StuckDelivery, text));
+    Ok(())
+}
+
+fn require_empty(contents: &[Contents], queue: Queue) -> Result<(), Unmet> {
+    let name = queue.name();
+    let mut unacked = contents.iter().flat_map(|own| &own.unacked);
+    if let Some((_, message)) = unacked.find(|(own, _)| own == name) {
+        let text = format!("m{message} of {name} is unacknowledged, although no client holds it");
+        return Err((Check::StuckDelivery, text));
+    }
+    let home = || history::read(|records| ClassicHome::of(records, queue));
+    let is_damaged_classic = || {
+        let home = home();
+        home.is_damaged && home.node.is_some()
+    };
+    match contents.iter().find_map(|own| own.queues.get(name)) {
+        Some(messages) if messages.is_empty() => {}
+        // A classic queue has no replica to repair a message from, and keeps it for an operator.
+        Some(left)
+            if left.iter().all(Option::is_none)
+                && history::excuses(Excuse::DamagedMessage, is_damaged_classic()) => {}
+        Some(left) => {
+            return Err(not_live(format!(
+                "{name} still holds {}",
+                difference(left, &[])
+            )));
         }
-        let home = || history::read(|records| ClassicHome::of(records, *queue));
-        let is_damaged_classic = || {
-            let home = home();
-            home.is_damaged && home.node.is_some()
-        };
-        match contents.iter().find_map(|own| own.queues.get(name)) {
-            Some(messages) if messages.is_empty() => {}
-            // A classic queue has no replica to repair a message from, and keeps it for an operator.
-            Some(left)
-                if left.iter().all(Option::is_none)
-                    && history::excuses(Excuse::DamagedMessage, is_damaged_classic()) => {}
-            Some(left) => {
-                return Err(not_live(format!(
-                    "{name} still holds {}",
-                    difference(left, &[])
-                )));
-            }
-            // It is created on first use. If it is needed and missing, messages are lost.
-            None if *queue == Queue::DefaultDeadLetters => {}
-            None if queue.may_be_absent() => {}
-            None if *queue == Queue::Converted && home().is_forgotten => {}
-            None => return Err(not_live(format!("no node has the queue {name}"))),
-        }
+        // It is created on first use. If it is needed and missing, messages are lost.
+        None if queue == Queue::DefaultDeadLetters => {}
+        None if queue.may_be_absent() => {}
+        None if queue == Queue::Converted && home().is_forgotten => {}
+        None => return Err(not_live(format!("no node has the queue {name}"))),
     }
     Ok(())
 }
@@ -128,4 +134,54 @@ fn difference(own: &[Option<u64>], others: &[Option<u64>]) -> String {
         own.len(),
         Vec::from_iter(names.take(10)).join(" ")
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use broker_core::Metadata;
+
+    use super::*;
+    use crate::every_check::broken;
+
+    fn holding(messages: &[u64]) -> Contents {
+        let messages = Vec::from_iter(messages.iter().copied().map(Some));
+        Contents {
+            metadata: Metadata::default().snapshot(),
+            queues: BTreeMap::from([(Queue::Work.name().to_owned(), messages)]),
+            unacked: Vec::new(),
+            head_states: BTreeMap::new(),
+            delayed: 0,
+            active_remote_links: 0,
+        }
+    }
+
+    #[test]
+    fn members_have_the_same_messages_in_the_same_order() {
+        let compared = |theirs: &[u64]| {
+            broken(require_equal(&[
+                (1, &holding(&[1, 2])),
+                (2, &holding(theirs)),
+            ]))
+        };
+        assert_eq!(compared(&[1, 2]), None);
+        assert_eq!(compared(&[1]), Some(Check::MembersEqual));
+        assert_eq!(compared(&[2, 1]), Some(Check::MembersEqual));
+    }
+
+    #[test]
+    fn a_drained_queue_has_neither_ready_nor_unacknowledged_messages() {
+        let judged = |contents| broken(require_empty(&[contents], Queue::Work));
+        assert_eq!(judged(holding(&[])), None);
+        assert_eq!(judged(holding(&[1])), Some(Check::Liveness));
+        let unacked = vec![(Queue::Work.name().to_owned(), 1)];
+        assert_eq!(
+            judged(Contents {
+                unacked,
+                ..holding(&[1])
+            }),
+            Some(Check::StuckDelivery)
+        );
+    }
 }

@@ -34,6 +34,18 @@ pub(super) fn compare_expiries(cluster: &Cluster) -> Result<(), Unmet> {
     let answers = cluster.query(fates).map_err(not_live)?;
     let nodes = cluster.numbers().into_iter().zip(answers);
     let replicas = Vec::from_iter(nodes.filter_map(|(node, own)| Some((node, own?))));
+    compare(
+        &replicas,
+        &ttl_changes::all(),
+        &history::read(enqueue_periods),
+    )
+}
+
+fn compare(
+    replicas: &[(u64, Vec<Fate>)],
+    changes: &[TtlChange],
+    periods: &BTreeMap<MessageId, (Duration, Duration)>,
+) -> Result<(), Unmet> {
     let Some(((first, fates), others)) = replicas.split_first() else {
         return Err(not_live("no node has the backlog".to_owned()));
     };
@@ -43,11 +55,11 @@ pub(super) fn compare_expiries(cluster: &Cluster) -> Result<(), Unmet> {
             return Err((Check::Expiry, text));
         }
     }
-    let (changes, periods) = (ttl_changes::all(), history::read(enqueue_periods));
+
     for fate in fates {
         let period = fate.message.and_then(|message| periods.get(&message));
         if let (Some(days), Some(&period)) = (fate.ttl_days, period)
-            && let shortest = shortest_ttl(&changes, period)
+            && let shortest = shortest_ttl(changes, period)
             && shortest.is_none_or(|shortest| days < shortest)
         {
             let text = format!("{fate:?} was enqueued in {period:?}, under {shortest:?} days");
@@ -144,6 +156,32 @@ fn shortest_ttl(changes: &[TtlChange], (since, until): (Duration, Duration)) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::every_check::broken;
+
+    #[test]
+    fn the_replicas_agree_on_a_ttl_that_was_in_force() {
+        let at = Duration::from_secs;
+        let changes = [TtlChange {
+            is_policy: true,
+            days: Some(2),
+            requested_at: at(1),
+            acknowledged_at: Some(at(2)),
+        }];
+        let periods = BTreeMap::from([(7, (at(10), at(11)))]);
+        let fate = |days| Fate {
+            message: Some(7),
+            ttl_days: Some(days),
+            delivery_count: 0,
+            priority: 4,
+        };
+        let judged = |first, second| {
+            let replicas = [(1, vec![fate(first)]), (2, vec![fate(second)])];
+            broken(compare(&replicas, &changes, &periods))
+        };
+        assert_eq!(judged(2, 2), None);
+        assert_eq!(judged(2, 3), Some(Check::Expiry));
+        assert_eq!(judged(1, 1), Some(Check::Expiry));
+    }
 
     #[test]
     fn a_ttl_is_in_force_from_its_request_until_its_replacement_is_acknowledged() {

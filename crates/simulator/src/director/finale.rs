@@ -11,7 +11,7 @@ use super::health::health;
 use super::{Unmet, not_live, wait_for};
 use crate::cluster::{Cluster, Command, Contents, Status};
 use crate::environment::scheduler::now;
-use crate::history::{self, Check, Event, Step};
+use crate::history::{self, Check, Event, MessageId, Record, Step};
 use crate::node::restored_image;
 use crate::plan::Scenario;
 use crate::queues::Queue;
@@ -92,20 +92,51 @@ fn has_restored_all(cluster: &Cluster, requested_at: Duration) -> Result<(), Unm
     let backlog = contents
         .iter()
         .find_map(|own| own.queues.get(Queue::Backlog.name()));
-    let missing = history::read(|records| {
-        let mut earlier = records.iter().take_while(|own| own.at < requested_at);
-        earlier.find_map(|record| match record.event {
-            Event::Message {
-                queue: Queue::Backlog,
-                step: Step::Confirmed,
-                message,
-                ..
-            } if !backlog.is_some_and(|own| own.contains(&Some(message))) => Some(message),
-            _ => None,
-        })
+    let backlog = backlog.map_or(&[][..], Vec::as_slice);
+    history::read(|records| has_confirmed_messages(backlog, records, requested_at))
+}
+
+fn has_confirmed_messages(
+    backlog: &[Option<MessageId>],
+    records: &[Record],
+    requested_at: Duration,
+) -> Result<(), Unmet> {
+    let mut earlier = records.iter().take_while(|own| own.at < requested_at);
+    let missing = earlier.find_map(|record| match record.event {
+        Event::Message {
+            queue: Queue::Backlog,
+            step: Step::Confirmed,
+            message,
+            ..
+        } if !backlog.contains(&Some(message)) => Some(message),
+        _ => None,
     });
     missing.map_or(Ok(()), |message| {
         let text = format!("m{message} was confirmed before the backup, and is not in it");
         Err((Check::Restore, text))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::every_check::broken;
+
+    #[test]
+    fn a_backup_has_what_was_confirmed_before_its_request() {
+        let confirmed = |message| Record {
+            at: Duration::from_secs(message),
+            event: Event::Message {
+                connection: 1,
+                queue: Queue::Backlog,
+                message,
+                step: Step::Confirmed,
+            },
+        };
+        let (records, requested_at) = ([confirmed(1), confirmed(3)], Duration::from_secs(2));
+        let restored = |message| broken(has_confirmed_messages(&[message], &records, requested_at));
+        assert_eq!(restored(Some(1)), None);
+        assert_eq!(restored(Some(3)), Some(Check::Restore));
+        assert_eq!(restored(None), Some(Check::Restore));
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use broker::Broker;
+use broker::admin::GroupView;
 use broker_core::metadata::{ConversionPhase, Feature};
 
 use super::announcements::compare_announcements;
@@ -27,6 +28,22 @@ pub(super) fn is_source_read(cluster: &Cluster) -> Result<(), Unmet> {
     let unread = cluster.network.unread_time(REMOTE_NODE);
     let text = || format!("a link has not read from its source for {unread:.1?}");
     (unread <= UNREAD_MAX).ok_or_else(|| (Check::WaitCount, text()))
+}
+
+/// Succeeds if two nodes agree on a group that has a leader and this many reachable members.
+fn judge_group(
+    (node, group): (u64, &GroupView),
+    (other, theirs): (u64, &GroupView),
+    size: usize,
+) -> Result<(), Unmet> {
+    let agrees = (&group.members, group.leader) == (&theirs.members, theirs.leader);
+    if !agrees || group.online != group.members || group.leader.is_none() {
+        return Err(not_live(format!(
+            "node {node} sees {group:?}, and node {other} {theirs:?}"
+        )));
+    }
+    (group.members.len() == size)
+        .ok_or_else(|| (Check::GroupSize, format!("node {node} sees {group:?}")))
 }
 
 /// Returns the status on which all nodes agree, if the cluster is ready for another fault.
@@ -62,21 +79,12 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
             } else {
                 cluster.plan.group_size
             };
-            let agrees = (&group.members, group.leader) == (&first.members, first.leader);
-            if !agrees || group.online != group.members || group.leader.is_none() {
-                let other = numbers[0];
-                return Err(not_live(format!(
-                    "node {node} sees {group:?}, and node {other} {first:?}"
-                )));
-            }
+            judge_group((*node, group), (numbers[0], first), size)?;
             let members = group.members.iter();
             let zones = Vec::from_iter(members.filter_map(|own| cluster.plan.zone_of(*own)));
             let count = |zone: u64| zones.iter().filter(|own| **own == zone).count();
             if let Some(zone) = zones.iter().find(|zone| count(**zone) * 2 >= size) {
                 return Err(not_live(format!("{group:?} depends on zone {zone}")));
-            }
-            if group.members.len() != size {
-                return Err((Check::GroupSize, format!("node {node} sees {group:?}")));
             }
         }
     }
@@ -146,4 +154,28 @@ pub(super) fn has_new_message(queue: Queue, step: Step, since: Duration) -> Resu
     });
     let text = || not_live(format!("no new message of {} is {step:?}", queue.name()));
     is_reached.ok_or_else(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::every_check::broken;
+
+    #[test]
+    fn a_healthy_group_has_one_leader_and_the_size_that_was_asked_for() {
+        let led_by = |leader| GroupView {
+            group: 1,
+            members: vec![1, 2],
+            online: vec![1, 2],
+            leader: Some(leader),
+            term: 1,
+            last_index: 0,
+            applied_index: 0,
+        };
+        let judged =
+            |leader, size| broken(judge_group((2, &led_by(leader)), (1, &led_by(1)), size));
+        assert_eq!(judged(1, 2), None);
+        assert_eq!(judged(2, 2), Some(Check::Liveness));
+        assert_eq!(judged(1, 3), Some(Check::GroupSize));
+    }
 }

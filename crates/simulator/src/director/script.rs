@@ -59,6 +59,10 @@ fn follow(driver: &mut Driver<'_>, instruction: &Instruction) -> Result<(), Stri
             }
         }
         Instruction::Outage(is_in_outage) => driver.cluster.workload.set_outage(*is_in_outage),
+        #[cfg(test)]
+        Instruction::Panic(machine) => {
+            driver.cluster.nodes[*machine].spawn::<(), _>(|_| async { panic!("as planned") });
+        }
     }
     Ok(())
 }

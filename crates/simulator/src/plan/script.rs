@@ -61,6 +61,9 @@ pub(crate) enum Instruction {
     StartWorkers,
     /// Begins or ends the outage of a failing queue's workers.
     Outage(bool),
+    /// A task of this machine panics.
+    #[cfg(test)]
+    Panic(Machine),
 }
 
 /// A state that a script expects. Numbers are exact, and events count from the start of the run.
@@ -129,7 +132,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    fn new(name: &'static str, queue: Queue, instructions: &[Instruction]) -> Self {
+    pub(crate) fn new(name: &'static str, queue: Queue, instructions: &[Instruction]) -> Self {
         Self {
             name,
             queue,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
-use super::{FIRST, History, again};
-use crate::checks::{Setup, judge};
+use super::{FIRST, History, again, judge_with};
+
 use crate::history::Step::{Acked, Answered, Committed, Committing, Exhausted, Forwarding};
 use crate::history::{Answer, Check, CopyStep, Event, Place, Request};
 use crate::pipeline::{
@@ -44,15 +44,7 @@ fn arrived() -> History {
 }
 
 fn violated(pipeline: &Pipeline, history: &History) -> Vec<Check> {
-    let (group_size, pipeline) = (3, Some(pipeline));
-    let verdict = judge(
-        &history.records,
-        Setup {
-            group_size,
-            pipeline,
-        },
-        true,
-    );
+    let verdict = judge_with(&history.records, Some(pipeline), true);
     Vec::from_iter(verdict.violations.iter().map(|own| own.check))
 }
 

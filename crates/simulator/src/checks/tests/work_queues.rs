@@ -4,9 +4,9 @@ use broker_core::queue::RemovalReason::{self, Refused, Replaced};
 
 use super::{FIRST, History, judge};
 use crate::history::CopyStep::{Arrived, Dispatched};
-use crate::history::Step::{Acked, Requeued};
+use crate::history::Step::{Acked, Discarded, Discarding, Requeued};
 use crate::history::{Check, Event, Place};
-use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, Queue};
+use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, MAX_UNACKED, Queue};
 
 fn consumed(history: History, message: u64) -> History {
     let acked = history.delivered(message).steps(2, message, &[Acked]);
@@ -81,4 +81,29 @@ fn the_delivery_rate_counts_when_the_leader_sends() {
     };
     received_every(0, sent_every(100)).violates(&[]);
     received_every(100, sent_every(50)).violates(&[Check::DeliveryRate]);
+}
+
+#[test]
+fn clients_hold_no_more_messages_than_the_limit_unless_they_have_lost_them() {
+    let receive = |history: History, id| history.confirmed(id).steps(2, id, &[FIRST]);
+    let most = MAX_UNACKED as u64;
+    let busy = || (1..=most).fold(History::of(Queue::Throttled), receive);
+    let one_more = |history: History| history.confirmed(most + 1).steps(3, most + 1, &[FIRST]);
+    one_more(busy()).violates(&[Check::InProgress]);
+    one_more(busy().fault(1)).violates(&[Check::InProgress]);
+    one_more(busy().fault(2)).violates(&[]);
+    one_more(busy().steps(2, 1, &[Acked])).violates(&[]);
+}
+
+#[test]
+fn a_discarded_message_is_not_delivered() {
+    // This message is due at once.
+    let scheduled = || {
+        History::of(Queue::Scheduled)
+            .confirmed(4)
+            .steps(3, 4, &[Discarding])
+    };
+    let delivered = |history: History| history.steps(2, 4, &[FIRST]);
+    delivered(scheduled()).violates(&[]);
+    delivered(scheduled().steps(3, 4, &[Discarded])).violates(&[Check::Discarded]);
 }
