@@ -88,13 +88,13 @@ impl Totals {
         if name.parse::<Seed>().is_ok() {
             self.stalls
                 .push((summary.longest_stall_ms, name.to_owned()));
+            for name in &summary.reached {
+                *self.reached.entry(name.clone()).or_default() += 1;
+            }
         }
         for (name, count) in &summary.excused {
             let (times, runs) = self.excused.entry(name.clone()).or_default();
             (*times, *runs) = (*times + count, *runs + 1);
-        }
-        for name in &summary.reached {
-            *self.reached.entry(name.clone()).or_default() += 1;
         }
         for check in &summary.violated {
             self.violations
