@@ -30,6 +30,7 @@ use std::time::Duration;
 
 pub(crate) use self::availability::{FAILOVER_TIME, stalls};
 pub(crate) use self::classic_home::ClassicHome;
+pub(crate) use self::failures::{has_slowed_loop, has_suspect};
 use self::timeline::{Entry, MessageCopy, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, ConnectionId, Event, Incarnation, MessageId, Record};

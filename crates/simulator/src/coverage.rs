@@ -11,13 +11,14 @@ use clap::ValueEnum;
 use tracing::field::Field;
 use tracing_subscriber::layer::{Context, Layer};
 
+use crate::checks::{has_slowed_loop, has_suspect};
 use crate::environment::shared::Shared;
 use crate::history::{Event, QueueStep, Record};
 use crate::pipeline::{Action, Entrance, Hop, Publishing, Setting, Site, StageKind};
 use crate::plan::{FaultKind, Finale, Load, Plan, Scenario};
 use crate::queues::{
-    Cause, Counting, Failure, JOB_QUEUES, KEYED_QUEUES, Obstacle, Order, Queue, REMOVAL_QUEUES,
-    Trouble, WORK_QUEUES,
+    Cause, Failure, JOB_QUEUES, KEYED_QUEUES, Obstacle, Order, Queue, REMOVAL_QUEUES, Trouble,
+    WORK_QUEUES,
 };
 
 /// The rare branches, each with a part of the message that the broker logs there.
@@ -78,6 +79,9 @@ const GIVE_UP_REASONS: [GiveUpReason; 3] = [
     GiveUpReason::QueueUnreachable,
 ];
 
+const SLOWED_LOOP: &str = "failure-rule:slowed-loop";
+const SUSPECT: &str = "failure-rule:suspect";
+
 const NODE_COUNTS: [usize; 4] = [1, 3, 5, 6];
 const GROUP_SIZES: [usize; 4] = [1, 2, 3, 5];
 
@@ -130,7 +134,7 @@ pub(crate) fn all() -> BTreeSet<String> {
     all.extend(names::<Entrance>("entrance").chain(names::<Action>("action")));
     all.extend(names::<Publishing>("publishing").chain(names::<Scenario>("scenario")));
     all.extend(names::<Cause>("cause").chain(names::<Obstacle>("obstacle")));
-    all.extend(names::<Counting>("counting").chain(names::<Trouble>("trouble")));
+    all.extend(names::<Trouble>("trouble").chain([SLOWED_LOOP, SUSPECT].map(str::to_owned)));
     all.extend(names::<Failure>("failure").chain(names::<Order>("order")));
     let queues = WORK_QUEUES
         .iter()
@@ -166,8 +170,11 @@ pub(crate) fn reached(plan: &Plan, records: &[Record]) -> BTreeSet<String> {
         reached.insert(name("cause", &source.cause));
         reached.extend(source.obstacle.iter().map(|own| name("obstacle", own)));
     }
-    reached.insert(name("counting", &plan.counting));
+
     if let Some(failing) = plan.failing() {
+        let queue = Queue::Failing(failing);
+        reached.extend(has_slowed_loop(records, queue).then(|| SLOWED_LOOP.to_owned()));
+        reached.extend(has_suspect(records, queue).then(|| SUSPECT.to_owned()));
         reached.insert(name("trouble", &failing.trouble));
         reached.extend([
             name("failure", &failing.failure),

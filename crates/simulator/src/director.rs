@@ -32,7 +32,7 @@ use crate::history::{self, Check, Event, Step, Unmet};
 use crate::node::Task;
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
 use crate::plan::{Course, Finale, Machine, Plan, REMOTE, Scenario};
-use crate::queues::{Counting, Queue};
+use crate::queues::Queue;
 
 /// How long the cluster may take to reach a state that the director waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,9 +46,7 @@ const BACKUP_SILENCE_MAX: Duration = Duration::from_secs(5);
 const CATCH_UP_MESSAGES_MIN: usize = 1_000;
 /// How long a member may take to catch up, however steadily it gains.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
-/// Messages that have failed together wait for up to this many times as long as they were held.
-const RETRY_WAIT_FACTOR: u32 = 8;
-const RETRY_WAIT_MAX: Duration = Duration::from_secs(1_800);
+
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Runs the plan. Returns whether it came to the end, with all queues empty.
@@ -57,9 +55,7 @@ pub(crate) fn run(plan: Arc<Plan>) -> bool {
     if plan.default_queue_bytes.is_some() {
         history::record(Event::SmallDefaultQueue);
     }
-    if plan.counting == Counting::Isolating {
-        history::record(Event::IsolatesPoisonMessages);
-    }
+
     let ended = match &plan.course {
         Course::Random => run_phases(cluster),
         Course::Aimed(run) => aimed::run(cluster, run),
@@ -117,8 +113,7 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     if plan.queues.contains(&Queue::Converted) {
         wait_for(cluster, has_no_open_conversion)?;
     }
-    let retry_wait = longest_retry_wait(&plan);
-    wait_up_to(TIMEOUT + retry_wait, cluster, |_| {
+    wait_for(cluster, |_| {
         let pending = history::read(|records| pending_from_deleted(records, Setup::of(&plan)));
         pending.map_or(Ok(()), |message| {
             let text = format!("m{message} of a deleted queue has not arrived as a dead letter");
@@ -127,12 +122,9 @@ fn drain_queues(cluster: &mut Cluster) -> Result<(), Unmet> {
     })?;
     let is_empty = |cluster: &Cluster| compare_members(cluster, |queue| queue != Queue::Backlog);
     if drain_timeout(&plan) > TIMEOUT {
-        wait_up_to(drain_timeout(&plan) + retry_wait, cluster, is_empty)?;
+        wait_up_to(drain_timeout(&plan), cluster, is_empty)?;
     }
-    match wait_for_members(cluster, is_empty) {
-        Err(_) if !retry_wait.is_zero() => wait_up_to(retry_wait, cluster, is_empty)?,
-        result => result?,
-    }
+    wait_for_members(cluster, is_empty)?;
     // A look at the queues misses a message that is parked, or in a file. The checks report one that
     // never arrives.
     let is_pending = || history::read(|records| has_pending_plain(records, Setup::of(&plan)));
@@ -219,8 +211,7 @@ fn wait_for_backlog(
     let finished =
         |cluster: &Cluster| history::read(|records| finished_messages(records, &cluster.plan));
     let grows = |before, now| now > before;
-    let timeout = RETRY_TIMEOUT + longest_retry_wait(&cluster.plan);
-    wait_while_progressing(timeout, cluster, condition, finished, grows)
+    wait_while_progressing(RETRY_TIMEOUT, cluster, condition, finished, grows)
 }
 
 /// Waits while a member catches up, for at most [`CATCH_UP_TIME_MAX`]. One with small journal files can be
@@ -361,27 +352,6 @@ fn drain_timeout(plan: &Plan) -> Duration {
     }
 }
 
-/// Returns how long a message may wait for its retry if a consumer has held it throughout an episode. The usual
-/// timeouts cover all other waits.
-fn longest_retry_wait(plan: &Plan) -> Duration {
-    if !plan.has_waiting_retries() {
-        return Duration::ZERO;
-    }
-    let (mut began_at, mut longest) = (None, Duration::ZERO);
-    history::read(|records| {
-        for record in records {
-            if matches!(record.event, Event::EpisodeBegan { .. }) {
-                began_at = began_at.or(Some(record.at));
-            } else if record.event == Event::Recovered
-                && let Some(at) = began_at.take()
-            {
-                longest = longest.max(record.at - at);
-            }
-        }
-    });
-    (RETRY_WAIT_FACTOR * longest).min(RETRY_WAIT_MAX)
-}
-
 /// Waits until every queue has confirmed a new message, and then until all publishes are answered.
 fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     let healed_at = now();
@@ -390,7 +360,7 @@ fn stop_writers(cluster: &mut Cluster) -> Result<(), Unmet> {
     if cluster.plan.finale == Finale::RestoreAll {
         wait_for_backup(cluster)?;
     }
-    let timeout = drain_timeout(&cluster.plan) + longest_retry_wait(&cluster.plan);
+    let timeout = drain_timeout(&cluster.plan);
     wait_up_to(timeout, cluster, |cluster| {
         let mut queues = cluster
             .plan

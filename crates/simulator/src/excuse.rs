@@ -40,15 +40,18 @@ pub(crate) enum Excuse {
     CrashAtTransfer,
     /// A redelivery that is "about to be repeated when its node crashes counts" (`docs/reference/quorum-queues.md`).
     UnsentDelivery,
-    /// A stop counts nothing, but a crash or another client's close at the same time does (the same section).
-    CountBesideStop,
+    /// A fault, or another client's close, can add a count of its own (the same section).
+    CountBesideRequeue,
+    /// A requeue does not count if the broker causes it, or if it is lost with its node (`crates/broker/replication.md`).
+    UncountedRequeue,
     /// After a crash, the broker "flags a few messages that it was about to deliver" (`docs/guarantees.md`).
     FlagAfterCrash,
-    /// A queue in an outage "tries its newest message ahead of the others" (`docs/guarantees.md`).
-    OutageProbe,
-    /// "A message that has failed twice can be overtaken too" (the same paragraph).
-    OvertakenFailure,
-    /// A crash of a node counts against all that its clients held (`docs/reference/quorum-queues.md`).
+    /// The end of a channel with several deliveries leaves messages beyond the limit in their queue
+    /// (`docs/reference/quorum-queues.md`).
+    Suspect,
+    /// A change of leader ends the waits of a loop, and forgets the suspects (the same page).
+    ForgottenFailures,
+    /// A crash of a node counts against all that its clients held, and makes no suspects (the same page).
     DeathByFaults,
 
     // Removals and limits.

@@ -110,15 +110,19 @@ pub(crate) enum Check {
     CrashCount,
     /// A delivery that an orderly stop or a drain ends does not count
     StopCount,
-    /// No message is delivered with a count above the delivery limit
+    /// A requeue counts once, except for a nack under the default limit, which does not
+    RequeueCount,
+    /// No message is delivered with a count above the delivery limit, except after the end of a channel
     DeliveryLimit,
     /// The count of a message rises only by deliveries
     ExtraCount,
-    /// A queue dead-letters no healthy job, except for ten in some outages
+    /// A queue dead-letters neither the neighbours of a poison job, nor jobs that are nacked under the default limit
     HealthyJob,
-    /// A queue slows its deliveries while all of them fail
+    /// A poison job crashes its workers at most once more than its limit allows
+    PoisonJob,
+    /// A queue delivers the messages of an endless loop only about once a second
     HotLoop,
-    /// No message overtakes a retry at a single active consumer
+    /// No message overtakes a retry at a single active consumer, or in an outage
     RetryOrder,
     /// Only the publishes of a commit are delivered
     Transaction,
@@ -424,8 +428,7 @@ pub(crate) enum Event {
     Overloaded,
     /// The default dead-letter queues are so small that the run can fill them.
     SmallDefaultQueue,
-    /// The quorum queues have the default rule for failed deliveries, instead of plain counting.
-    IsolatesPoisonMessages,
+
     /// Whether the workers of the failing queue fail on every job from now on.
     Outage(bool),
     /// They fail on this job, whenever they get it.
@@ -561,7 +564,7 @@ impl fmt::Display for Record {
             Event::Sent(frames) => write!(f, "the nodes have sent {}", frames.join(" ")),
             Event::Note(text) => f.write_str(text),
             Event::SmallDefaultQueue => f.write_str("the default dead-letter queue is small"),
-            Event::IsolatesPoisonMessages => f.write_str("the queues isolate poison messages"),
+
             Event::Outage(true) => f.write_str("the workers' outage begins"),
             Event::Outage(false) => f.write_str("the workers' outage ends"),
             Event::PoisonJob(message) => write!(f, "m{message} is the poison job"),

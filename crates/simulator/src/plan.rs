@@ -33,7 +33,7 @@ pub(crate) use self::fault::{Alarm, Episode, Fault, Machine, REMOTE, Shape, Targ
 pub(crate) use self::scenarios::Scenario;
 use crate::environment::scheduler::Jitter;
 use crate::pipeline::Pipeline;
-use crate::queues::{Counting, KEYED_QUEUES, Obstacle, Queue, REMOVAL_QUEUES};
+use crate::queues::{KEYED_QUEUES, Obstacle, Queue, REMOVAL_QUEUES};
 
 /// A cluster needs this many groups to reserve one for queues of another size.
 const GROUPS_FOR_OTHER_SIZES: u32 = 5;
@@ -107,8 +107,7 @@ pub(crate) struct Plan {
     /// The average time between two bursts of a publisher.
     pub(crate) publish_interval: Duration,
     pub(crate) queues: Vec<Queue>,
-    /// That of most quorum queues. See [`Queue::isolates_poison_messages`].
-    pub(crate) counting: Counting,
+
     /// The size limit of a default dead-letter queue, if it is so small that the run can reach it.
     pub(crate) default_queue_bytes: Option<u64>,
     pub(crate) pipeline: Option<Pipeline>,
@@ -143,7 +142,7 @@ impl fmt::Display for Plan {
         for source in self.queues.iter().filter_map(|queue| queue.source()) {
             write!(f, "; {source:?}")?;
         }
-        write!(f, "; counting {:?}", self.counting)?;
+
         if let Some(failing) = self.failing() {
             write!(f, "; {failing:?}")?;
         }
@@ -267,7 +266,7 @@ impl Plan {
                 _ => choices.millis(150..400).max(interval_min),
             },
             queues: choose_queues(choices, may_lose_data, pipeline.is_some()),
-            counting: Counting::Plain,
+
             default_queue_bytes: None,
             pipeline,
             episodes,

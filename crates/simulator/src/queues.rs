@@ -9,7 +9,7 @@ use amqp::{Table, Value};
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::queue::RemovalReason;
 
-pub(crate) use self::failing::{Counting, Failing, Failure, Order, Trouble};
+pub(crate) use self::failing::{Failing, Failure, Order, Trouble};
 pub(crate) use self::sources::{Cause, Obstacle, SOURCES_MAX, Source};
 
 /// The virtual host of the queues outside the pipeline.
@@ -116,7 +116,7 @@ pub(crate) enum Queue {
     Source(Source),
     /// A target of those that rejects publishes when it is full.
     FullTarget,
-    /// Its workers fail, and it has the default rule for that.
+    /// Its workers fail.
     Failing(Failing),
     /// Blocks its publishers when it is full.
     Capacity,
@@ -480,13 +480,7 @@ impl Queue {
         }
     }
 
-    /// Returns whether it has the default rule for failed deliveries in a plan with this counting.
-    pub(crate) fn isolates_poison_messages(self, counting: Counting) -> bool {
-        matches!(self, Self::SingleActive | Self::Grouped | Self::Failing(_))
-            || counting == Counting::Isolating && !self.is_classic() && !self.is_stream()
-    }
-
-    pub(crate) fn arguments(self, counting: Counting) -> Table {
+    pub(crate) fn arguments(self) -> Table {
         let mut table = Table::default();
         if self == Self::Expiring {
             table.push("x-expires", Value::I64(UNUSED_TIME.as_millis() as i64));
@@ -517,9 +511,7 @@ impl Queue {
             return table;
         }
         table.push("x-queue-type", "quorum");
-        if !self.isolates_poison_messages(counting) {
-            Counting::Plain.push_argument(&mut table);
-        }
+
         if let Some(failing) = self.failing() {
             failing.push_arguments(&mut table);
             return table;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::Violation;
 use super::jobs::Deferral;
 use super::plain::may_repeat_file;
-use super::timeline::{Entry, Timeline};
+use super::timeline::{Entry, NEVER, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, Step};
-use crate::queues::{ACK_TIMEOUT, Queue};
+use crate::queues::{ACK_TIMEOUT, Failing, Queue};
 
 /// How long a healthy cluster may take to commit a settlement.
 const COMMITTED_AFTER: Duration = Duration::from_secs(1);
@@ -34,8 +34,8 @@ struct Delivery<'a> {
 pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec<Violation>) {
     let deliveries = deliveries(entries);
     for (at, next) in deliveries.iter().enumerate() {
-        let mut limit = next.entry.queue.delivery_limit().into_iter();
-        if limit.any(|limit| next.count > limit) {
+        let limit = next.entry.queue.delivery_limit().unwrap_or(u32::MAX);
+        if next.count > limit && !excuses_suspect(timeline, &entries[0], &deliveries[..at], next) {
             let text = format!("was delivered with count {}", next.count);
             violations.push(Violation::of_message(
                 Check::DeliveryLimit,
@@ -48,6 +48,21 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
             violations.extend(found);
         }
     }
+}
+
+/// Returns whether the end of a channel can have raised the count to that of `next`.
+fn excuses_suspect(
+    timeline: &Timeline,
+    publish: &Entry,
+    earlier: &[Delivery<'_>],
+    next: &Delivery<'_>,
+) -> bool {
+    let lower = earlier.iter().rfind(|own| own.count < next.count);
+    let since = lower.map_or(publish.at, |own| own.entry.at);
+    timeline.excuses(
+        Excuse::Suspect,
+        timeline.has_ended_channel(next.entry.queue, since..next.entry.at),
+    )
 }
 
 /// Returns whether the delivery may be that of another copy, which clients cannot tell from the first.
@@ -80,9 +95,7 @@ fn judge(timeline: &Timeline, earlier: &[Delivery<'_>], next: &Delivery<'_>) -> 
     let mut report = |check, text: &str| found.push(Violation::of_message(check, next.entry, text));
     let (queue, count) = (next.entry.queue, next.count);
     // The deliveries include this one.
-    if timeline.isolates_poison_messages(queue)
-        && timeline.was_delivered(next.entry.message, count as usize + 1, next.entry.at)
-            == Some(false)
+    if timeline.was_delivered(next.entry.message, count as usize + 1, next.entry.at) == Some(false)
     {
         report(
             Check::ExtraCount,
@@ -120,6 +133,10 @@ fn judge(timeline: &Timeline, earlier: &[Delivery<'_>], next: &Delivery<'_>) -> 
         Ordering::Greater if was_held_at_stop(timeline, previous, next) => (
             Check::StopCount,
             format!(", although a stop or a drain took it from c{holder}"),
+        ),
+        _ if has_miscounted_requeue(timeline, previous, next) => (
+            Check::RequeueCount,
+            format!(", after a requeue by c{holder}"),
         ),
         _ => return found,
     };
@@ -246,6 +263,37 @@ fn follows_prompt_close(timeline: &Timeline, previous: &Delivery<'_>, next: &Del
         )
 }
 
+/// Returns whether a client has requeued `previous`, and `next` has not the count that this gives.
+fn has_miscounted_requeue(
+    timeline: &Timeline,
+    previous: &Delivery<'_>,
+    next: &Delivery<'_>,
+) -> bool {
+    let (queue, time) = (previous.entry.queue, previous.entry.at..next.entry.at);
+    // These have a limit, and consumers that never publish, so that flow control cannot hold them.
+    if queue.dead_letter_target().is_none()
+        || !previous
+            .settled
+            .is_some_and(|own| own.step == Step::Requeued && own.at < time.end)
+    {
+        return false;
+    }
+    let counts = queue.failing().is_none_or(Failing::counts_failures);
+    let is_touched = || timeline.is_touched(queue, time.clone());
+    match next.count.cmp(&(previous.count + u32::from(counts))) {
+        Ordering::Equal => false,
+        Ordering::Less => {
+            let is_stopped = timeline.connection(previous.entry).closed_by_operator < NEVER;
+            next.count >= previous.count
+                && !timeline.excuses(Excuse::UncountedRequeue, is_stopped || is_touched())
+        }
+        Ordering::Greater => !timeline.excuses(
+            Excuse::CountBesideRequeue,
+            is_touched() || timeline.has_ended_channel(queue, time.clone()),
+        ),
+    }
+}
+
 fn was_held_at_crash(timeline: &Timeline, previous: &Delivery<'_>, next: &Delivery<'_>) -> bool {
     let (connection, at) = (timeline.connection(previous.entry), previous.entry.at);
     let queue = previous.entry.queue;
@@ -272,7 +320,7 @@ fn was_held_at_stop(timeline: &Timeline, previous: &Delivery<'_>, next: &Deliver
     previous.settled.is_none()
         && closed_at < to
         && !timeline.excuses(
-            Excuse::CountBesideStop,
+            Excuse::CountBesideRequeue,
             timeline.faults_during(from..to) != 1
                 || timeline.may_miss_delivery(previous.entry.queue, around_close),
         )

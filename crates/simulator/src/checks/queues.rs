@@ -6,7 +6,7 @@ use std::time::Duration;
 use broker_core::queue::RemovalReason;
 
 use super::Violation;
-use super::failures::may_be_probe;
+
 use super::timeline::{Entry, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, CopyStep, MessageId, Step};
@@ -25,7 +25,7 @@ pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
 }
 
 /// Each consumer gets the new messages of each publisher in order, even those that were nacked.
-/// Only the probe of an outage comes early.
+
 fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
     let mut received: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in timeline
@@ -55,7 +55,6 @@ fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
         let before = latest.find(|own| {
             own.message > entry.message
                 && !timeline.excuses(Excuse::ResentPublish, is_resent(entry) || is_resent(own))
-                && !timeline.excuses(Excuse::OutageProbe, may_be_probe(timeline, own))
         });
         earlier.push(entry);
         if let Some(before) = before.map(|own| own.message) {

@@ -363,7 +363,7 @@ fn delivery_counts_rise_up_to_the_limit_and_include_crashes() {
         .violates(&[Check::DeliveryCount]);
     requeued
         .steps(3, 1, &[again(4)])
-        .violates(&[Check::DeliveryLimit]);
+        .violates(&[Check::DeliveryLimit, Check::RequeueCount]);
     let crashed = held.wait(500).fault(2).then(Event::Ended(2));
     crashed
         .clone()

@@ -17,7 +17,7 @@ use crate::history::{
     ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, NOTICE_TIME, Place, Record, Step,
 };
 use crate::pipeline::Action;
-use crate::queues::{Counting, Queue};
+use crate::queues::Queue;
 use crate::role::Role;
 
 /// The time of something that never happened.
@@ -124,7 +124,7 @@ pub(super) struct Timeline {
     link_delays: Vec<(Duration, Period)>,
     full_disks: Vec<Period>,
     has_small_default_queue: bool,
-    counting: Counting,
+
     /// The times in which the workers of the failing queue fail on every job.
     pub(super) outages: Vec<Range<Duration>>,
     pub(super) poison_job: Option<MessageId>,
@@ -251,7 +251,7 @@ impl Timeline {
             }
             Event::EpochEnding(_) => {}
             Event::SmallDefaultQueue => self.has_small_default_queue = true,
-            Event::IsolatesPoisonMessages => self.counting = Counting::Isolating,
+
             Event::Outage(true) => self.outages.push(at..NEVER),
             Event::Outage(false) => {
                 if let Some(outage) = self.outages.last_mut() {
@@ -429,10 +429,6 @@ impl Timeline {
         self.entries.iter().map(|entry| entry.queue).collect()
     }
 
-    pub(super) fn isolates_poison_messages(&self, queue: Queue) -> bool {
-        queue.isolates_poison_messages(self.counting)
-    }
-
     /// Returns how many consumers of the queue its leader may know at some point of this time. It
     /// knows one that a fault has hit until its node has recovered, and has had the time to report.
     pub(super) fn possible_consumers(&self, queue: Queue, time: Range<Duration>) -> usize {
@@ -478,6 +474,16 @@ impl Timeline {
         self.connections.values().any(|own| {
             let closes_by_itself = own.closed_by_operator == NEVER && time.contains(&own.closing);
             own.role.takes_from(queue) && (own.is_poller() || closes_by_itself)
+        })
+    }
+
+    /// Returns whether a client that takes the queue's messages has ended its channel in this time. The leader
+    /// may learn of that later.
+    pub(super) fn has_ended_channel(&self, queue: Queue, time: Range<Duration>) -> bool {
+        self.connections.values().any(|own| {
+            own.role.takes_from(queue)
+                && own.closing < time.end
+                && time.start < self.notice_deadline(own.closing)
         })
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
-use super::failures::may_be_overtaken;
+use super::failures::is_dead;
 use super::timeline::{Entry, MessageCopy, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, Step};
@@ -89,7 +89,7 @@ fn check_group_order(timeline: &Timeline, queue: Queue, violations: &mut Vec<Vio
             && !entries
                 .iter()
                 .any(|own| own.step == Step::Acked && own.at < delivery.at)
-            && !may_be_overtaken(timeline, *message, delivery)
+            && !is_dead(timeline, *message, delivery)
         {
             let text = format!("was delivered before m{message} of its group was acknowledged");
             violations.push(Violation::of_message(Check::GroupOrder, delivery, &text));

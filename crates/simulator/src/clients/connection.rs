@@ -21,7 +21,7 @@ use crate::history::{self, Check, ConnectionId, Event, Incarnation, MessageId, S
 use crate::node::{has_stopped_waiting, is_stopping};
 use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
 use crate::queues::VHOST;
-use crate::queues::{Counting, EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
+use crate::queues::{EXCHANGE, GROUP_COUNT, GROUP_HEADER, Queue, scheduled_delay};
 use broker_core::work_queue::DELIVERY_TIME_HEADER;
 
 pub(super) const USER: &str = "guest";
@@ -205,8 +205,6 @@ pub(super) struct Connection {
     may_drop: bool,
     /// Whether it certainly ends that way.
     pub(super) has_crashed: bool,
-    /// That of the plan, for the queues that it declares.
-    pub(super) counting: Counting,
 }
 
 fn session_options(vhost: &str, inbox: &Arc<Inbox>) -> SessionOptions {
@@ -290,7 +288,6 @@ impl Connection {
             is_closing: false,
             may_drop: !workload.plan.is_script(),
             has_crashed: false,
-            counting: workload.plan.counting,
         })
     }
 

@@ -71,10 +71,7 @@ pub(super) async fn cancel(broker: &Broker, queue: Queue) -> Result<(), Refusal>
 
 /// Returns a policy that begins to apply at the switch. With it, requeues have no limit afterwards either.
 fn policy_for(queue: Queue) -> MetadataChange {
-    let definition = map_of([
-        ("delivery-limit", PolicyValue::from(-1_i64)),
-        ("isolate-poison-messages", PolicyValue::from(false)),
-    ]);
+    let definition = map_of([("delivery-limit", PolicyValue::from(-1_i64))]);
     MetadataChange::SetPolicy {
         vhost: VhostName::new(VHOST),
         scope: PolicyScope::User,

@@ -10,6 +10,7 @@ use crate::history::{self, Event, MessageId, Step};
 use crate::queues::{Failing, Failure, Queue, Trouble};
 
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+const ROUND_TRIP: Duration = Duration::from_millis(1);
 const JOB_TIME: Duration = Duration::from_millis(5);
 /// Healthy workers are busy for so long that a broken one gets the same messages again and again.
 const SLOW_JOB_TIME: Duration = Duration::from_millis(800);
@@ -38,13 +39,17 @@ pub(super) async fn work(
     let job_time = if is_slow { SLOW_JOB_TIME } else { JOB_TIME };
     while !connection.received(|received| received.is_cancelled) {
         let deliveries = connection.received(|received| std::mem::take(&mut received.deliveries));
+        let has_worked = !deliveries.is_empty();
         for (tag, job) in deliveries {
-            if !workload.is_finishing() {
+            // A job fails at once in an outage, as when a connection is refused.
+            if !workload.is_finishing()
+                && !(failing.trouble == Trouble::Outage && is_in_outage(workload))
+            {
                 connection.pause(job_time).await?;
             }
             let fails = !workload.is_finishing()
                 && match failing.trouble {
-                    Trouble::Outage => workload.state.with(|state| state.jobs.is_in_outage),
+                    Trouble::Outage => is_in_outage(workload),
                     Trouble::PoisonJob => is_poison(workload, job),
                     Trouble::BrokenWorker => is_broken,
                 };
@@ -64,9 +69,17 @@ pub(super) async fn work(
                 }
             }
         }
+        // The answers take time to reach the node, even if it has the next deliveries ready.
+        if has_worked {
+            connection.pause(ROUND_TRIP).await?;
+        }
         connection.wait_for_delivery(IDLE_INTERVAL).await?;
     }
     Ok(())
+}
+
+fn is_in_outage(workload: &Workload) -> bool {
+    workload.state.with(|state| state.jobs.is_in_outage)
 }
 
 /// Returns whether this is the poison job, and chooses that when its turn has come.

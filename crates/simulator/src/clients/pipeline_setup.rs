@@ -69,11 +69,11 @@ pub(super) async fn declare(
             .declare_exchange(declaration)
             .await?;
     }
-    let counting = stage.counting(connection.counting);
-    let own = (stage.kind != StageKind::Exchange)
-        .then(|| (queue, pipeline.arguments(queue, stage, counting)));
+
+    let own =
+        (stage.kind != StageKind::Exchange).then(|| (queue, pipeline.arguments(queue, stage)));
     let sibling =
-        (stage.entrance.has_sibling()).then(|| (Queue::Sibling, stage.sibling_arguments(counting)));
+        (stage.entrance.has_sibling()).then(|| (Queue::Sibling, stage.sibling_arguments()));
     for (queue, arguments) in own.into_iter().chain(sibling) {
         let declaration = DeclareQueue {
             queue: queue.name().into(),

@@ -18,11 +18,7 @@ pub(super) async fn announce_address(
     let name = format!("requests-{}", connection.id);
     let channel = connection.channel().await;
     channel
-        .declare_queue(topology::declaration(
-            &name,
-            Queue::Exclusive,
-            workload.plan.counting,
-        ))
+        .declare_queue(topology::declaration(&name, Queue::Exclusive))
         .await?;
     // Without a confirm, a request that is given up would become a dead letter that no check knows.
     channel.confirm_select()?;
@@ -64,7 +60,7 @@ pub(super) async fn announce_address(
 /// Declares the latest requester's address, as a responder does before an expensive reply.
 pub(super) async fn find_requester(connection: &mut Connection, workload: &Workload) {
     let address = workload.state.with(|state| state.reply_address.clone());
-    let declaration = topology::declaration(&address, Queue::Replies, workload.plan.counting);
+    let declaration = topology::declaration(&address, Queue::Replies);
     let found = connection.channel().await.declare_queue(declaration).await;
     history::note(format!("the requester exists: {}", found.is_ok()));
 }

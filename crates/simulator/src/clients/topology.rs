@@ -13,7 +13,7 @@ use crate::environment::scheduler::current_node;
 use crate::history::{self, Event};
 use crate::pipeline::REMOTE_NODE;
 use crate::queues::VHOST;
-use crate::queues::{Counting, EXCHANGE, Obstacle, Queue};
+use crate::queues::{EXCHANGE, Obstacle, Queue};
 
 const BOUND_TIME: Duration = Duration::from_millis(700);
 const UNBOUND_TIME: Duration = Duration::from_millis(150);
@@ -108,7 +108,7 @@ pub(super) async fn change(
     while !workload.is_finishing() {
         let key = workload.next_id();
         let temporary = format!("temporary-{key}");
-        let declaration = declaration(&temporary, Queue::Routed, connection.counting);
+        let declaration = declaration(&temporary, Queue::Routed);
         connection
             .channel()
             .await
@@ -136,7 +136,7 @@ pub(super) async fn change(
 }
 
 pub(super) async fn declare(connection: &mut Connection, queue: Queue) -> Result<(), Refusal> {
-    let declaration = declaration(queue.name(), queue, connection.counting);
+    let declaration = declaration(queue.name(), queue);
     let channel = connection.channel().await;
     channel.declare_queue(declaration).await.map(drop)
 }
@@ -162,14 +162,14 @@ pub(super) async fn unbind(connection: &mut Connection, key: u64) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn declaration(name: &str, like: Queue, counting: Counting) -> DeclareQueue {
+pub(super) fn declaration(name: &str, like: Queue) -> DeclareQueue {
     DeclareQueue {
         queue: name.into(),
         passive: false,
         durable: like != Queue::Exclusive,
         exclusive: like == Queue::Exclusive,
         auto_delete: like == Queue::AutoDelete,
-        arguments: like.arguments(counting),
+        arguments: like.arguments(),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::environment::scheduler::now;
 use crate::environment::shared::Shared;
 use crate::history;
 use crate::pipeline::map_of;
-use crate::queues::{Counting, Queue, VHOST};
+use crate::queues::{Queue, VHOST};
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
 
@@ -53,22 +53,18 @@ pub(super) async fn make_one(broker: &Broker, workload: &Workload) {
         changes.len() - 1
     });
     history::note(format!("the operator requests {change:?}"));
-    if broker
-        .apply(&to_metadata_change(change, workload.plan.counting))
-        .await
-        .is_ok()
-    {
+    if broker.apply(&to_metadata_change(change)).await.is_ok() {
         let answered_at = now();
         CHANGES.with(|changes| changes[at].acknowledged_at = Some(answered_at));
     }
 }
 
-fn to_metadata_change(change: TtlChange, counting: Counting) -> MetadataChange {
+fn to_metadata_change(change: TtlChange) -> MetadataChange {
     let (vhost, scope) = (VhostName::new(VHOST), PolicyScope::User);
     let name = Queue::Backlog.name();
     let ttl_ms = change.days.map(|days| (days * DAY_MS).cast_signed());
     if !change.is_policy {
-        let mut arguments = Queue::Backlog.arguments(counting);
+        let mut arguments = Queue::Backlog.arguments();
         if let Some(ttl_ms) = ttl_ms {
             arguments.insert(ARGUMENT, ttl_ms);
         }

@@ -10,9 +10,10 @@ use broker::admin::{GroupView, ReplicaStatus};
 use broker_core::queue::RemovalReason;
 use broker_core::settings::QueueKind;
 
+use crate::checks::{has_slowed_loop, has_suspect};
 use crate::clients::conversions;
 use crate::cluster::Cluster;
-use crate::history::{self, CopyStep, Event, MessageId, Step};
+use crate::history::{self, CopyStep, Event, MessageId, Record, Step};
 use crate::places;
 use crate::plan::Machine;
 use crate::plan::operations::GROUP;
@@ -51,6 +52,12 @@ pub(super) fn check(cluster: &Cluster, queue: Queue, condition: Condition) -> Re
                 count_client_steps(queue, |step| matches!(step, Step::Requeued | Step::Crashed));
             require("the number of failures", failures.min(count), count)
         }
+        Condition::Slowed => {
+            history::read(|records| has_slowed_loop(since_fault(records).unwrap_or(records), queue))
+                .ok_or_else(|| "no loop has been slowed".to_owned())
+        }
+        Condition::Suspect => history::read(|records| has_suspect(records, queue))
+            .ok_or_else(|| "no suspect has been delivered".to_owned()),
         Condition::Arrivals(count) => {
             let arrivals = count_queue_steps(queue, |step| step == CopyStep::Arrived);
             require("the number of arrivals", arrivals, count)
@@ -219,11 +226,15 @@ fn median_confirm_time(queue: Queue) -> Option<Duration> {
     times.get(times.len() / 2).copied()
 }
 
+/// Returns the records from the beginning of the latest fault on.
+fn since_fault(records: &[Record]) -> Option<&[Record]> {
+    let is_fault = |record: &Record| matches!(record.event, Event::FaultBegan { .. });
+    Some(&records[records.iter().rposition(is_fault)?..])
+}
+
 fn has_election_since_fault() -> bool {
     history::read(|records| {
-        let is_fault = |event: &Event| matches!(event, Event::FaultBegan { .. });
-        let fault = records.iter().rposition(|record| is_fault(&record.event));
-        let mut later = records[fault.unwrap_or(records.len())..].iter();
+        let mut later = since_fault(records).into_iter().flatten();
         later.any(|record| matches!(record.event, Event::Elected { group: GROUP, .. }))
     })
 }

@@ -10,7 +10,7 @@ use broker_core::{MetadataChange, VhostName};
 
 use super::{Entrance, Hop, Pipeline, REMOTE_NODE, Setting, Site, Stage, StageKind};
 use crate::environment::network::address_of;
-use crate::queues::{Counting, DEFAULT_DELIVERY_LIMIT, DELAY, GROUP_HEADER, LENGTH_LIMIT, Queue};
+use crate::queues::{DEFAULT_DELIVERY_LIMIT, DELAY, GROUP_HEADER, LENGTH_LIMIT, Queue};
 
 /// The password of `guest` on the other broker.
 pub(crate) const LINK_PASSWORD: &str = "guest";
@@ -57,28 +57,18 @@ impl Stage {
             && !self.has(Setting::TimeoutReturn)
     }
 
-    /// Returns its counting in a plan with this one. The other broker stands for one that counts every
-    /// requeue, against which links must protect their messages.
-    pub(crate) fn counting(&self, of_plan: Counting) -> Counting {
-        if self.site == Site::Remote {
-            Counting::Plain
-        } else {
-            of_plan
-        }
-    }
-
     /// Returns the arguments of [`Queue::Sibling`].
-    pub(crate) fn sibling_arguments(&self, counting: Counting) -> Table {
+    pub(crate) fn sibling_arguments(&self) -> Table {
         if self.entrance == Entrance::RejectingSibling {
-            Queue::MaxLength.arguments(counting)
+            Queue::MaxLength.arguments()
         } else {
-            Queue::Capacity.arguments(counting)
+            Queue::Capacity.arguments()
         }
     }
 }
 
 impl Pipeline {
-    pub(crate) fn arguments(&self, queue: Queue, stage: &Stage, counting: Counting) -> Table {
+    pub(crate) fn arguments(&self, queue: Queue, stage: &Stage) -> Table {
         let mut table = Table::default();
         let delay_ms = Value::I64(DELAY.as_millis() as i64);
         let kind = match stage.kind {
@@ -87,8 +77,10 @@ impl Pipeline {
             _ => "quorum",
         };
         table.push("x-queue-type", kind);
-        if stage.kind == StageKind::Quorum {
-            counting.push_argument(&mut table);
+        // The other broker stands for RabbitMQ 4.2, against whose counting links must protect their messages.
+        if (stage.kind, stage.site) == (StageKind::Quorum, Site::Remote) {
+            table.push("x-delivery-limit-counts", "returns");
+            table.push("x-isolate-poison-messages", Value::Bool(false));
         }
         if let Some((next, target)) = self.after(queue)
             && stage.hop.is_some_and(Hop::dead_letters)

@@ -7,7 +7,7 @@ use super::aimed::AimedRun;
 use super::script::ScriptRun;
 use super::{Finale, Load, NodeSettings, Plan};
 use crate::environment::scheduler::Jitter;
-use crate::queues::{Counting, Queue};
+use crate::queues::Queue;
 
 /// What the director does with the cluster.
 #[derive(Debug)]
@@ -65,8 +65,7 @@ impl Plan {
             body_bytes_max: 200,
             publish_interval: Duration::from_millis(200),
             queues,
-            // Scripts use up delivery limits, and wait for exact numbers of deliveries.
-            counting: Counting::Plain,
+
             default_queue_bytes: None,
             pipeline: None,
             episodes: Vec::new(),

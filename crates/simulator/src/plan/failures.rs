@@ -1,17 +1,17 @@
-//! Chooses how a plan's queues count failed deliveries, and adds a failing queue. Both are chosen last, so
-//! that all seeds keep their other workloads and their faults.
+//! Adds a failing queue. It is chosen late, so that all seeds keep their other workloads and their faults.
 
 use clap::ValueEnum;
 
 use super::choices::Choices;
 use super::{Load, Plan};
-use crate::queues::{Counting, Failing, Failure, Order, Queue, Trouble};
+use crate::queues::{Failing, Failure, Order, Queue, Trouble};
 
 /// The share of the usual seeds without a scenario that have a failing queue.
-const FAILING_SHARE: f64 = 0.2;
+const FAILING_SHARE: f64 = 0.3;
+/// The share of those that set a delivery limit although their trouble needs none.
+const SET_LIMIT_SHARE: f64 = 0.25;
 
 pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
-    plan.counting = choices.pick(Counting::value_variants());
     // An outage lasts as long as the faults, and a long fault can leave a broken worker alone.
     if (plan.load, plan.scenario) != (Load::Usual, None) || !choices.chance(FAILING_SHARE) {
         return;
@@ -27,9 +27,13 @@ pub(super) fn apply(plan: &mut Plan, choices: &mut Choices) {
             Order::SingleActive,
         ),
     ]);
+    let usual = Failing::new(trouble, failure);
     plan.queues.push(Queue::Failing(Failing {
         order,
-        ..Failing::new(trouble, failure)
+        set_limit: usual
+            .set_limit
+            .or(choices.chance(SET_LIMIT_SHARE).then_some(2)),
+        ..usual
     }));
     if !plan.queues.contains(&Queue::DefaultDeadLetters) {
         plan.queues.push(Queue::DefaultDeadLetters);
@@ -40,16 +44,5 @@ impl Plan {
     /// Returns its failing queue. It has at most one.
     pub(crate) fn failing(&self) -> Option<Failing> {
         self.queues.iter().find_map(|queue| queue.failing())
-    }
-
-    /// Returns whether one of its queues lets messages wait after they have failed. Those that the broker
-    /// creates always do.
-    pub(crate) fn has_waiting_retries(&self) -> bool {
-        let mut queues = self.queues.iter();
-        self.pipeline.is_some()
-            || queues.any(|queue| {
-                queue.isolates_poison_messages(self.counting)
-                    || queue.is_default_dead_letter_queue()
-            })
     }
 }

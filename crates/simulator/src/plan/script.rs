@@ -79,6 +79,10 @@ pub(crate) enum Condition {
     Deliveries(usize),
     /// They have requeued a delivery, or crashed on one, at least this many times.
     FailuresAtLeast(usize),
+    /// Since the latest fault, it has delivered a message of an endless loop once a second.
+    Slowed,
+    /// It has delivered a message that a crash had taken beyond its limit.
+    Suspect,
     /// This many messages have entered it.
     Arrivals(usize),
     /// This many of its messages have become dead letters.

@@ -4,25 +4,6 @@ use amqp::{Table, Value};
 
 use super::{GROUP_HEADER, PREFETCH};
 
-/// How a quorum queue counts failed deliveries.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Counting {
-    /// Every requeue counts, and its message is delivered again at once.
-    #[default]
-    Plain,
-    /// A failure counts only if its message is singled out, and retries wait. This needs no argument.
-    Isolating,
-}
-
-impl Counting {
-    /// Adds the argument of a quorum queue.
-    pub(crate) fn push_argument(self, table: &mut Table) {
-        if self == Self::Plain {
-            table.push("x-isolate-poison-messages", Value::Bool(false));
-        }
-    }
-}
-
 /// Which deliveries fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, clap::ValueEnum)]
 pub(crate) enum Trouble {
@@ -71,12 +52,15 @@ impl Failing {
         }
     }
 
+    /// Returns whether the failures of its workers count towards its limit.
+    pub(crate) fn counts_failures(self) -> bool {
+        self.failure != Failure::Nack || self.set_limit.is_some()
+    }
+
     pub(super) fn prefetch(self) -> usize {
         match self.trouble {
-            // One worker alone can hold enough messages for its queue to see an outage.
-            Trouble::Outage => 12,
+            Trouble::Outage | Trouble::BrokenWorker => PREFETCH,
             Trouble::PoisonJob => 50,
-            Trouble::BrokenWorker => PREFETCH,
         }
     }
 
