@@ -29,8 +29,6 @@ pub(crate) struct ClientTls {
     pub(crate) has_certificate: bool,
     /// The user name taken from the certificate.
     pub(crate) certificate_name: Option<String>,
-    /// An older form of that name, if it differs.
-    pub(crate) legacy_certificate_name: Option<String>,
 }
 
 impl ConnectionContext {
@@ -48,13 +46,12 @@ impl ConnectionContext {
         }
     }
 
-    /// Returns the client's address and certificate names for authentication.
+    /// Returns the client's address and certificate name for authentication.
     pub(crate) fn login_client(&self, endpoint: SocketAddresses) -> auth::LoginClient {
         let named = self.tls.as_ref();
         auth::LoginClient {
             address: endpoint.peer.ip(),
             certificate_name: named.and_then(|tls| tls.certificate_name.clone()),
-            legacy_certificate_name: named.and_then(|tls| tls.legacy_certificate_name.clone()),
             is_never_local: false,
         }
     }

@@ -367,8 +367,6 @@ fn client_tls<S>(accepted: &TlsConnection<S>, login_from: CertificateName) -> Cl
         },
         has_certificate: presented.is_some(),
         certificate_name: presented.and_then(|certificate| certificate.name(login_from)),
-        legacy_certificate_name: presented
-            .and_then(|certificate| certificate.legacy_name(login_from)),
     }
 }
 

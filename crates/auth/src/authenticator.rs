@@ -207,8 +207,6 @@ pub struct LoginClient {
     pub address: IpAddr,
     /// The name in the client's TLS certificate, if it presented one.
     pub certificate_name: Option<String>,
-    /// An older form of that name. It is used if no user has `certificate_name`.
-    pub legacy_certificate_name: Option<String>,
     /// Whether the client connects on behalf of somebody else, who must not gain from its address.
     pub is_never_local: bool,
 }
@@ -218,7 +216,6 @@ impl From<IpAddr> for LoginClient {
         Self {
             address,
             certificate_name: None,
-            legacy_certificate_name: None,
             is_never_local: false,
         }
     }
@@ -325,10 +322,7 @@ impl Authenticator {
             }
             Credentials::Certificate => {
                 let name = client.certificate_name.as_deref();
-                let exists = |user: &str| self.internal.has_user(user);
-                let legacy = client.legacy_certificate_name.as_deref();
-                let legacy = legacy.filter(|legacy| !name.is_some_and(exists) && exists(legacy));
-                let name = legacy.or(name).ok_or(AuthRefusal::NoCertificateName)?;
+                let name = name.ok_or(AuthRefusal::NoCertificateName)?;
                 (name.as_bytes().to_vec(), None)
             }
         };

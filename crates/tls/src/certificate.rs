@@ -22,8 +22,6 @@ pub struct PeerCertificate {
     /// The validity period, as `not_before - not_after`.
     pub validity: String,
     common_names: Vec<String>,
-    legacy_subject: String,
-    legacy_common_names: Vec<String>,
     alternative_names: Vec<(SanKind, String)>,
 }
 
@@ -63,11 +61,11 @@ impl PeerCertificate {
     pub fn from_der(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let body = certificate.tbs_certificate();
-        let common_names: Vec<_> = body
+        let common_names = body
             .subject()
             .iter()
             .filter(|part| part.oid.to_string() == COMMON_NAME)
-            .map(|part| &part.value)
+            .filter_map(|part| distinguished_name::text(&part.value))
             .collect();
         let names = body.get_extension::<SubjectAltName>().ok().flatten();
         let names = names.into_iter().flat_map(|(_, names)| names.0);
@@ -77,16 +75,7 @@ impl PeerCertificate {
             issuer: distinguished_name::format(body.issuer()),
             serial_number: hexadecimal(body.serial_number().as_bytes()),
             validity: format!("{} - {}", validity.not_before, validity.not_after),
-            common_names: common_names
-                .iter()
-                .copied()
-                .filter_map(distinguished_name::text)
-                .collect(),
-            legacy_subject: body.subject().to_string(),
-            legacy_common_names: common_names
-                .iter()
-                .filter_map(|value| text(value.value()))
-                .collect(),
+            common_names,
             alternative_names: names.filter_map(alternative_name).collect(),
         })
     }
@@ -103,17 +92,6 @@ impl PeerCertificate {
             }
         };
         (!name.is_empty()).then_some(name)
-    }
-
-    /// Returns the name in the form of SluiceMQ 0.1.0, if that differs from
-    /// [`PeerCertificate::name`]. Existing users may be named in this form.
-    pub fn legacy_name(&self, which: CertificateName) -> Option<String> {
-        let name = match which {
-            CertificateName::DistinguishedName => self.legacy_subject.clone(),
-            CertificateName::CommonName => self.legacy_common_names.join(","),
-            CertificateName::AlternativeName { .. } => return None,
-        };
-        (!name.is_empty() && self.name(which).as_ref() != Some(&name)).then_some(name)
     }
 }
 

@@ -316,7 +316,6 @@ fn certified(name: &str, address: IpAddr) -> LoginClient {
     LoginClient {
         address,
         certificate_name: Some(name.to_owned()),
-        legacy_certificate_name: None,
         is_never_local: false,
     }
 }
@@ -345,35 +344,6 @@ fn external_logs_in_the_certificates_user_without_a_password() {
         matches!(refusal, AuthRefusal::LoopbackOnly { .. }),
         "{refusal}"
     );
-}
-
-#[test]
-fn external_uses_the_legacy_name_only_if_no_user_has_the_current_one() {
-    let external = with_external();
-    let log_in = |name: &str, legacy: &str| {
-        let client = LoginClient {
-            legacy_certificate_name: Some(legacy.to_owned()),
-            ..certified(name, REMOTE)
-        };
-        match external.sasl("EXTERNAL", b"", client) {
-            AuthOutcome::Authenticated { user, .. } => Ok(user),
-            AuthOutcome::Refused(refusal) => Err(refusal),
-        }
-    };
-    assert_eq!(log_in("nobody", "alice"), Ok("alice".to_owned()));
-    assert_eq!(log_in("certificate", "alice"), Ok("certificate".to_owned()));
-    let user = "nobody".to_owned();
-    assert_eq!(
-        log_in("nobody", "neither"),
-        Err(AuthRefusal::UnknownUser { user })
-    );
-    for (name, legacy) in [("guest", "alice"), ("nobody", "guest")] {
-        let outcome = log_in(name, legacy);
-        assert!(
-            matches!(outcome, Err(AuthRefusal::LoopbackOnly { .. })),
-            "{outcome:?}"
-        );
-    }
 }
 
 #[test]

@@ -33,10 +33,6 @@ impl InternalBackend {
         }
     }
 
-    pub(crate) fn has_user(&self, user: &str) -> bool {
-        self.directory.user(user).is_some()
-    }
-
     /// Returns the tags of a user. Without a password, the user only has to exist.
     pub(crate) async fn verify(
         &self,

@@ -510,13 +510,16 @@ fn external_logs_in_by_distinguished_name_and_is_offered_with_a_certificate_only
 }
 
 #[test]
-fn external_accepts_a_user_named_as_in_rabbitmq_or_in_the_legacy_form() {
+fn external_accepts_only_a_user_named_as_in_rabbitmq() {
     let given_name = DnType::CustomDnType(vec![2, 5, 4, 42]);
     let subject = [(given_name, "Ann"), (DnType::CommonName, "Zoë")];
-    for user in [r"CN=Zo\C3\AB,GIVENNAME=Ann", "CN=Zoë,GN=Ann"] {
+    for (user, is_let_in) in [
+        (r"CN=Zo\C3\AB,GIVENNAME=Ann", true),
+        ("CN=Zoë,GN=Ann", false),
+    ] {
         let (authority, _dir, _program, amqps) = external(&[], user);
         let certificate = authority.sign("zoe", &subject, Vec::new());
-        assert!(let_in(&authority, amqps, &certificate), "{user}");
+        assert_eq!(let_in(&authority, amqps, &certificate), is_let_in, "{user}");
     }
 }
 

@@ -29,44 +29,28 @@ fn bmp(text: &str) -> DnValue {
 }
 
 #[track_caller]
-fn assert_names(identifier: &[u64], value: DnValue, name: &str, legacy: Option<&str>) {
+fn assert_names(identifier: &[u64], value: DnValue, name: &str) {
     let certificate = certificate(identifier, value);
     let which = CertificateName::DistinguishedName;
     assert_eq!(certificate.name(which).as_deref(), Some(name));
-    assert_eq!(certificate.legacy_name(which).as_deref(), legacy);
 }
 
 #[test]
 fn attributes_have_rabbitmqs_labels() {
     let email = [1, 2, 840, 113_549, 1, 9, 1];
-    assert_names(
-        &email,
-        ia5("a@b.example"),
-        "EMAILADDRESS=a@b.example",
-        Some("EMAIL=a@b.example"),
-    );
-    assert_names(&[2, 5, 4, 42], utf8("Ann"), "GIVENNAME=Ann", Some("GN=Ann"));
-    assert_names(
-        &[2, 5, 4, 17],
-        utf8("1010"),
-        "2.5.4.17=1010",
-        Some("POSTALCODE=1010"),
-    );
+    assert_names(&email, ia5("a@b.example"), "EMAILADDRESS=a@b.example");
+    assert_names(&[2, 5, 4, 42], utf8("Ann"), "GIVENNAME=Ann");
+    assert_names(&[2, 5, 4, 17], utf8("1010"), "2.5.4.17=1010");
     let unknown = certificate(&[1, 2, 3, 4], ia5("a"));
     assert_eq!(unknown.subject, r"1.2.3.4=\<\<22\,1\,97\>\>");
 }
 
 #[test]
 fn values_are_decoded_and_escaped_as_in_rabbitmq() {
-    assert_names(COMMON_NAME, utf8("Zoë"), r"CN=Zo\C3\AB", Some("CN=Zoë"));
-    assert_names(COMMON_NAME, utf8("a~\n"), r"CN=a\7E\0A", Some(r"CN=a~\0a"));
-    assert_names(COMMON_NAME, utf8("#a, b#+ "), r"CN=\#a\, b#\+\ ", None);
-    assert_names(
-        COMMON_NAME,
-        bmp("a_"),
-        "CN=a_",
-        Some("2.5.4.3=#1e040061005f"),
-    );
+    assert_names(COMMON_NAME, utf8("Zoë"), r"CN=Zo\C3\AB");
+    assert_names(COMMON_NAME, utf8("a~\n"), r"CN=a\7E\0A");
+    assert_names(COMMON_NAME, utf8("#a, b#+ "), r"CN=\#a\, b#\+\ ");
+    assert_names(COMMON_NAME, bmp("a_"), "CN=a_");
 }
 
 #[test]
@@ -74,8 +58,6 @@ fn a_common_name_is_decoded_but_not_escaped() {
     let which = CertificateName::CommonName;
     let wide = certificate(COMMON_NAME, bmp("a_"));
     assert_eq!(wide.name(which).as_deref(), Some("a_"));
-    assert_eq!(wide.legacy_name(which).as_deref(), Some("\0a\0_"));
     let plain = certificate(COMMON_NAME, utf8("Zoë, Ann"));
     assert_eq!(plain.name(which).as_deref(), Some("Zoë, Ann"));
-    assert_eq!(plain.legacy_name(which), None);
 }
