@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::base::clock;
 
 /// The format that this release writes, and the newest that it reads. Formats 2 and 3 have the layout
-/// of 1, and contain checkpoint files of versions 4 and 5. Format 4 adds `clock.json`. Format 5 has
-/// the layout of 4, and contains checkpoint files of version 7.
-pub(crate) const FORMAT: u32 = 5;
+/// of 1, and contain checkpoint files of versions 4 and 5. Format 4 adds `clock.json`. Formats 5 and 6
+/// have the layout of 4, and contain checkpoint files of versions 7 and 8.
+pub(crate) const FORMAT: u32 = 6;
 pub(crate) const DESCRIPTION_NAME: &str = "backup.json";
 const BLOCK_BYTES: u64 = 512;
 /// The end marker of a tar archive.

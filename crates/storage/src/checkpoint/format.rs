@@ -19,9 +19,9 @@ use crate::options::COUNTER_MAX;
 /// serial number of a set, and signals that the directory has a manifest, which earlier releases
 /// would not maintain. Version 4 adds appendices, and signals that the metadata may have changes that
 /// release 0.2.0 would skip. Version 5 signals the same for release 0.3.0, and version 6 for release 0.4.0,
-/// which would also ignore the TTL in the record of a scheduled message. Version 7 signals it for
-/// release 0.5.0.
-pub(super) const FORMAT: u16 = 7;
+/// which would also ignore the TTL in the record of a scheduled message. Versions 7 and 8 signal it for
+/// the releases 0.5.0 and 0.6.0.
+pub(super) const FORMAT: u16 = 8;
 /// The first version that implies a manifest.
 pub(super) const FORMAT_WITH_MANIFEST: u16 = 3;
 const MAGIC: [u8; 8] = *b"SLQCHKP\0";

@@ -14,8 +14,8 @@ use crate::support::{Dice, wait_until};
 use bytes::Bytes;
 use storage::{Options, Storage, StorageError, StoreId};
 
-const FIXTURE: &str = "v7";
-const OLDER: [&str; 6] = ["v1", "v2", "v3", "v4", "v5", "v6"];
+const FIXTURE: &str = "v8";
+const OLDER: [&str; 7] = ["v1", "v2", "v3", "v4", "v5", "v6", "v7"];
 const ROOT: &str = "/data";
 
 fn options() -> Options {
@@ -150,7 +150,7 @@ fn every_fixture_can_be_read() {
         assert_eq!(shelf.in_segments(), 8, "{fixture}");
         assert_eq!(replayed.records(), 2, "{fixture}");
         // Releases that know only an earlier version do not take the directory any more.
-        assert_eq!(disk.content("/data/checkpoints")[8], 7, "{fixture}");
+        assert_eq!(disk.content("/data/checkpoints")[8], 8, "{fixture}");
     }
 }
 
