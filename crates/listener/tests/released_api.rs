@@ -1,4 +1,4 @@
-//! Every public item of release 0.5.0. If this file does not compile, a change breaks programs that
+//! Every public item of release 0.6.0. If this file does not compile, a change breaks programs that
 //! use the library: correct the change, not this file. `crates/README.md` has the rules.
 
 #![deny(unexpected_cfgs)]
