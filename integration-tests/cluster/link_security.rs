@@ -126,16 +126,16 @@ fn oldest_version(cluster: &TestCluster, node: u64) -> u16 {
 }
 
 #[test]
-fn an_upgraded_cluster_never_accepts_a_plain_link_again() {
+fn an_upgraded_cluster_never_accepts_the_previous_release_again() {
     let mut cluster = TestCluster::start();
-    expect_soon("the oldest versions", &[18; 3], || {
+    expect_soon("the oldest versions", &[19; 3], || {
         [1, 2, 3].map(|node| oldest_version(&cluster, node))
     });
     cluster.kill(1);
     cluster.restart(&[1]);
     let mut stream = TcpStream::connect(cluster.address(1)).expect("It listens.");
     stream.read_exact(&mut [0; 48]).expect("It greets.");
-    stream.write_all(b"SLMQ\x11\0").expect("It reads.");
+    stream.write_all(b"SLMQ\x12\0").expect("It reads.");
     let mut end = Vec::new();
     stream
         .read_to_end(&mut end)

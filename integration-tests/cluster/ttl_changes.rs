@@ -1,8 +1,6 @@
 //! A message keeps the TTL under which it was enqueued, on every member and across restarts.
 
-use std::process::Command;
-
-use integration_tests::{QueueSpec, expect_soon};
+use integration_tests::QueueSpec;
 use serde_json::json;
 
 use crate::local_cluster::TestCluster;
@@ -11,17 +9,9 @@ const NODES: [u64; 3] = [1, 2, 3];
 const POLICY: &str = "/api/policies/%2F/ttl";
 const QUEUES: [&str; 3] = ["by-policy", "by-argument", "by-policy-classic"];
 
-/// Starts a cluster with [`QUEUES`], and waits until it has enabled the flag of this release.
+/// Starts a cluster with [`QUEUES`].
 fn start() -> TestCluster {
     let cluster = TestCluster::start();
-    for node in NODES {
-        expect_soon("the flag in the data directory", &true, || {
-            let mut grep = Command::new("grep");
-            grep.args(["-rqsF", "safe_defaults"]);
-            let found = grep.arg(cluster.node(node).data_dir()).status();
-            found.expect("grep can be run.").success()
-        });
-    }
     let channel = cluster.channel(1);
     channel.declare(&QueueSpec::quorum(QUEUES[0]));
     channel.declare(&QueueSpec::quorum(QUEUES[1]));

@@ -29,12 +29,12 @@ use crate::invariants::{confirmed_is_not_lost, order_is_kept};
 use crate::local_cluster::{NODES, TestCluster, others};
 
 const PREVIOUS_BINARY: &str = "SLUICEMQ_TEST_PREVIOUS_BINARY";
-const PREVIOUS_VERSION: &str = "0.5.0";
+const PREVIOUS_VERSION: &str = "0.6.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The feature flag of this release, as the metadata's log and its checkpoints name it.
-const FLAG: &str = "safe_defaults";
+const FLAG: &str = "exact_rules";
 /// Why the previous release refuses a data directory that this one has opened.
-const NEWER_FORMAT: &str = "has format version 7, but this release supports only versions up to 6";
+const NEWER_FORMAT: &str = "has format version 8, but this release supports only versions up to 7";
 const ALL: [u64; 3] = [1, 2, 3];
 /// The time for the cluster to recover from a restart. The previous release is not optimised.
 const RECOVERY: Duration = Duration::from_secs(60);
@@ -286,20 +286,35 @@ impl Upgrade {
             expect_in_order(&self.streamed, || reading.expect_delivery().text());
         }
         self.expect_flag(state);
-        self.expect_no_ignored_filter(running);
+        self.expect_queries_answered(running);
     }
 
-    /// Checks that no node passes a filter to a leader that might not know it.
-    fn expect_no_ignored_filter(&self, running: &[u64]) {
-        if !self.is_mixed() {
-            return;
-        }
+    /// Checks that the nodes answer each other's queries, whichever release asks. The redrive goes to
+    /// the queue's leader, whose filter must leave every message where it is.
+    fn expect_queries_answered(&self, running: &[u64]) {
         let request = json!({"to": {"queue": "out"}, "filter": {"type": "none"}});
         for &number in running {
             let http = self.node(number).http();
-            let answer = http.send("POST", "/api/queues/%2F/backlog/redrive", Some(&request));
-            assert_eq!(answer.status, 400, "node {number}: {}", answer.text);
+            expect_after(RECOVERY, "the redrive's status", &200, || {
+                http.send("POST", "/api/queues/%2F/backlog/redrive", Some(&request))
+                    .status
+            });
+            expect_after(RECOVERY, "the nodes with clients", &running.len(), || {
+                let rows = http.get("/api/connections");
+                let rows = rows.as_array().expect("A list.").iter();
+                BTreeSet::from_iter(rows.map(|row| row["node"].to_string())).len()
+            });
         }
+    }
+
+    /// Checks that the upgraded cluster refuses the previous release, even on an empty directory.
+    fn expect_no_way_back(&mut self, number: u64, previous_binary: &Path) {
+        self.cluster.terminate_nodes(&[number]);
+        self.link(number).create(previous_binary);
+        self.cluster.empty_disk(number);
+        self.cluster
+            .node(number)
+            .expect_unready_start(None, &[], "too new for this node");
     }
 
     /// Checks that the flag is off while a node has the previous release, even one that is down, and
@@ -469,6 +484,7 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     }
     upgrade.expect_deduplication();
     upgrade.expect_nothing_lost(clients);
+    upgrade.expect_no_way_back(3, &previous_binary);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! The rule that only `migrate` and the wait at the start consult the flags and revisions of releases up
-//! to 0.5.0.
+//! to 0.6.0, and know their exports.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,11 @@ use std::path::{Path, PathBuf};
 use crate::lexer;
 
 /// The modules that may use every name, each with its children. Paths are below `crates/`.
-const MIGRATE_MODULES: &[&str] = &["broker-core/src/metadata/migrate", "broker/src/migrate"];
+const MIGRATE_MODULES: &[&str] = &[
+    "broker-core/src/definitions/migrate",
+    "broker-core/src/metadata/migrate",
+    "broker/src/migrate",
+];
 
 const FEATURES: &str = "broker-core/src/metadata/features.rs";
 
@@ -16,6 +20,7 @@ const OLD_NAMES: &[(&str, &[&str])] = &[
     ("CompatibleDeclarations", &[FEATURES]),
     ("MessageAccounting", &[FEATURES]),
     ("DeliveryControls", &[FEATURES]),
+    ("SafeDefaults", &[FEATURES]),
     (
         "UpgradeRules",
         &[
@@ -35,11 +40,12 @@ const OLD_NAMES: &[(&str, &[&str])] = &[
         "due_migrations",
         &[
             FEATURES,
+            "broker/src/log/rule_table.rs",
             "broker/src/replication/membership/rule_upgrade.rs",
         ],
     ),
     ("judge_logged", &[]),
-    ("revision_to_log", &[]),
+    ("has_changed_default", &["broker-core/src/metadata.rs"]),
 ];
 
 /// Returns each old name in a file that must not have it. Files of tests may have all.

@@ -18,9 +18,7 @@ use std::time::Duration;
 
 use amqp::Table;
 use broker::{BindQueue, Consume, DeclareExchange, DeclareQueue, QueueDeclared};
-use broker_core::metadata::{
-    Feature, NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord,
-};
+use broker_core::metadata::{NodeId, Parameter, ParameterAuthor, PauseCause, PermissionRecord};
 use broker_core::parameter_error::ParameterError;
 use broker_core::policy_value::PolicyValue;
 use broker_core::{ConsumerTag, ExchangeName, Metadata, MetadataChange, QueueName, VhostName};
@@ -103,7 +101,7 @@ pub(crate) struct Shovel {
     permissions: Vec<Option<PermissionRecord>>,
     /// This too is checked only when a local end is opened.
     is_of_administrator: bool,
-    /// Whether it reads an exchange through a buffer. A node of release 0.5.0 would leave that unread.
+    /// Whether it reads an exchange through a buffer.
     has_buffer: bool,
     bound: BoundFlag,
 }
@@ -128,11 +126,11 @@ impl Shovel {
                 .collect(),
             _ => Vec::new(),
         };
-        let reads_exchange = definition
+        let has_buffer = definition
             .as_ref()
             .is_ok_and(|own| own.is_supported() && own.source.queue.is_none());
         Self {
-            has_buffer: reads_exchange && metadata.has_feature(Feature::SafeDefaults),
+            has_buffer,
             bound: BoundFlag::default(),
             vhost: parameter.vhost.clone(),
             name: parameter.name.clone(),

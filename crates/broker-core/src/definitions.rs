@@ -11,6 +11,7 @@
 mod authors;
 mod export;
 mod import;
+mod migrate;
 mod progress;
 mod rehearsal;
 mod report;

@@ -29,7 +29,7 @@ pub use self::sets::{Policymaker, Surroundings, words_of};
 use crate::consequences::Loss;
 use crate::definitions::{Definitions, VhostDefinition};
 use crate::metadata::{
-    BindingId, Feature, FileDefaults, FileObject, FileOwner, FilePolicy, Metadata, SetName,
+    BindingId, FileDefaults, FileObject, FileOwner, FilePolicy, Metadata, SetName,
 };
 use crate::names::{UserName, VhostName};
 use crate::policy_value::PolicyValue;
@@ -123,9 +123,6 @@ impl DesiredState {
         cache.forget_outdated(metadata);
         let mut hasher = DefaultHasher::new();
         let recorded = metadata.objects_of_set(&self.set_id(FileOwner::Broker));
-        metadata
-            .has_feature(Feature::SafeDefaults)
-            .hash(&mut hasher);
         for entry in recorded.values() {
             entry.state.hash(&mut hasher);
         }

@@ -38,6 +38,7 @@ mod incoming_bindings;
 mod initial;
 mod limits;
 mod migrate;
+mod needed_feature;
 mod nodes;
 mod object_usage;
 mod parameter;

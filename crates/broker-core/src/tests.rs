@@ -10,6 +10,7 @@ mod control_exchanges;
 mod conversions;
 mod default_queue_expiry;
 mod exchanges;
+mod features;
 mod link_passwords;
 mod max_wait;
 mod pauses;

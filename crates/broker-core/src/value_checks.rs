@@ -5,13 +5,12 @@
 //! earlier release accepted, and every node and every replay must apply those in the same way.
 
 use std::fmt::Display;
-use std::ops::Deref;
 
 use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
-use crate::arguments::{INITIAL_OFFSET, MAX_CONSUMERS, MAX_WAIT, check_positive, initial_offset};
+use crate::arguments::{MAX_CONSUMERS, MAX_WAIT, check_positive, initial_offset};
 use crate::federation;
-use crate::metadata::{Feature, Metadata, MetadataChange};
+use crate::metadata::{Metadata, MetadataChange};
 use crate::names::VhostName;
 use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
@@ -82,38 +81,6 @@ pub fn check_change(change: &MetadataChange) -> Result<()> {
                 check_policy_value(&file.definition, VHOST_DEFAULTS)?;
             }
             Ok(())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Refuses a change that a node of release 0.5.0 would accept with another meaning, until no node
-/// runs that release. `metadata` is called only for such a change.
-///
-/// # Errors
-/// `UpgradeUnfinished`.
-pub fn check_understood<M: Deref<Target = Metadata>>(
-    change: &MetadataChange,
-    metadata: &impl Fn() -> M,
-) -> Result<()> {
-    match change {
-        MetadataChange::DeclareQueue(wanted) => {
-            if initial_offset(&wanted.arguments, &wanted.queue, &wanted.vhost)? == 0 {
-                return Ok(());
-            }
-            let metadata = metadata();
-            if !metadata.creates_replicated_queue(wanted) {
-                return Ok(());
-            }
-            let what = format!("the argument '{INITIAL_OFFSET}'");
-            metadata.require_feature(Feature::SafeDefaults, &what)
-        }
-        MetadataChange::ApplyFiles(files) => {
-            let mut parts = files.changes.iter();
-            parts.try_for_each(|part| check_understood(part, metadata))
-        }
-        MetadataChange::Import { .. } => {
-            metadata().require_feature(Feature::SafeDefaults, "an import as one change")
         }
         _ => Ok(()),
     }

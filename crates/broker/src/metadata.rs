@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use broker_core::audit::Actor;
 use broker_core::metadata::{
-    Feature, Metadata, MetadataChange, MetadataEvent, MetadataOutcome, MetadataSnapshot,
+    Metadata, MetadataChange, MetadataEvent, MetadataOutcome, MetadataSnapshot,
 };
 use broker_core::{Refusal, UserName, pattern, value_checks};
 use cluster::Staging;
@@ -285,8 +285,11 @@ impl MetadataStore {
             sender,
             _removal: (!is_declaration).then(|| Arc::clone(&self.pending_removals)),
         };
-        let checked = value_checks::check_change(change)
-            .and_then(|()| value_checks::check_understood(change, &|| self.read()));
+        let checked = match change.needed_feature() {
+            Some((feature, what)) => self.read().require_feature(feature, what),
+            None => Ok(()),
+        };
+        let checked = checked.and_then(|()| value_checks::check_change(change));
         if let Err(refusal) = checked {
             sender.send((0, Err(refusal)));
             return receiver;
@@ -295,10 +298,8 @@ impl MetadataStore {
             return receiver;
         };
 
-        let revision =
-            revision::for_change(change, || self.read().has_feature(Feature::SafeDefaults));
         let limit = self.entry_bytes_max.load(Ordering::Relaxed);
-        let write = || json::write_change(change, author, revision);
+        let write = || json::write_change(change, author);
         match offload::in_place(change.parts().len() as u64, write) {
             Ok(bytes) if bytes.len() as u64 + CHANGE_HEADER_BYTES_MAX > limit => {
                 sender.send((

@@ -263,7 +263,6 @@ pub struct Node {
     /// Free disk space limit in bytes, below which publishers are blocked.
     pub disk_free_limit: u64,
     /// Bytes that are reserved for acknowledgements. The disk alarm begins this far above the limit.
-    #[serde(default = "crate::disk::unreported_reserve_bytes")]
     pub disk_reserve: u64,
     /// Whether the disk alarm is in effect.
     pub disk_free_alarm: bool,

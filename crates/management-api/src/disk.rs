@@ -19,7 +19,6 @@ pub struct Disk {
     /// Publishers are blocked when free space falls below this limit plus `reserve_bytes`.
     pub free_limit_bytes: u64,
     /// Space that is reserved for acknowledgements.
-    #[serde(default = "unreported_reserve_bytes")]
     pub reserve_bytes: u64,
     /// Whether publishers are blocked.
     pub publishers_held: bool,
@@ -28,11 +27,6 @@ pub struct Disk {
     pub forecast: Option<DiskForecast>,
     /// Queues that have data on disk, or have recently written some.
     pub queues: Vec<QueueDisk>,
-}
-
-/// Returns the disk reserve of a node of release 0.5.0, which does not report it.
-pub(crate) fn unreported_reserve_bytes() -> u64 {
-    64 << 20
 }
 
 /// The disk usage of one node, with only its largest queues.
@@ -73,7 +67,8 @@ pub struct QueueDisk {
     /// Whether `queue` is the name of a delayed exchange.
     #[serde(default)]
     pub delayed_exchange: bool,
-    /// Always true. A node of release 0.5.0 requires this field in the reports of its peers.
+    /// Always true. A node of release 0.6.0 requires this field in the reports of its peers.
+    #[serde(default)]
     pub recovered: bool,
     /// Segment files.
     pub segments: u64,

@@ -45,12 +45,8 @@ pub(crate) const HIDDEN: &str = "(hidden)";
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Caller {
     pub(crate) user: UserName,
-    /// The back end that the name belongs to. Empty if a node of release 0.5.0 has sent the caller.
-    #[serde(default)]
+    /// The back end that the name belongs to.
     backend: String,
-    /// Whether no other back end can have a user of this name, as far as the broker knows.
-    #[serde(default)]
-    is_name_unique: bool,
     pub(crate) tags: Vec<Box<str>>,
     /// Whether the request carried the operator key, which permits everything.
     pub(crate) is_operator: bool,
@@ -75,7 +71,6 @@ impl Caller {
         Self {
             user: UserName::new("operator"),
             backend: INTERNAL_BACKEND.to_owned(),
-            is_name_unique: false,
             tags: vec![ADMINISTRATOR.into()],
             is_operator: true,
             is_anonymous: true,
@@ -90,14 +85,9 @@ impl Caller {
             let metadata = api.broker().metadata();
             ExternalCaller::new(user, metadata.user(&name).map(|stored| stored.tags.clone()))
         });
-        let is_name_unique = api.authenticator().user_backends().all(|other| {
-            other == user.backend
-                || (other == INTERNAL_BACKEND && api.broker().metadata().user(&name).is_none())
-        });
         Self {
             user: name,
             backend: user.backend.to_owned(),
-            is_name_unique,
             tags: user.tags.clone(),
             is_operator: false,
             is_anonymous: false,
@@ -234,7 +224,7 @@ impl Caller {
 
     /// Selects the caller's own connections.
     pub(crate) fn own_clients(&self) -> ClientFilter {
-        ClientFilter::of_user(&self.backend, self.user.as_str(), self.is_name_unique)
+        ClientFilter::of_user(&self.backend, self.user.as_str())
     }
 
     /// Returns whether the caller may see the clients of this user.
@@ -242,10 +232,9 @@ impl Caller {
         self.is_monitor() || self.is_user(backend, user)
     }
 
-    /// Returns whether the caller is this user. A node of release 0.5.0 reports no back end.
+    /// Returns whether the caller is this user.
     pub(crate) fn is_user(&self, backend: Option<&str>, user: &str) -> bool {
-        self.user.as_str() == user
-            && backend.map_or(self.is_name_unique, |backend| backend == self.backend)
+        self.user.as_str() == user && backend == Some(self.backend.as_str())
     }
 
     /// Returns whether the caller may see all connections, all vhosts and the nodes.
@@ -538,7 +527,6 @@ async fn operator_caller(
     let named = Caller {
         user: UserName::new(user),
         backend: INTERNAL_BACKEND.to_owned(),
-        is_name_unique: false,
         tags,
         is_operator: true,
         is_anonymous: false,

@@ -75,8 +75,7 @@ export function text(value) {
 
 /**
  * Returns the free space below which the disk alarm is raised: the limit and the reserve for acks.
- * A node of release 0.5.0 does not report its reserve.
  * @param {number | undefined} limit
  * @param {number | undefined} reserve
  */
-export const diskThreshold = (limit, reserve) => (limit === undefined ? undefined : limit + (reserve ?? 64 * 1024 * 1024));
+export const diskThreshold = (limit, reserve) => (limit === undefined || reserve === undefined ? undefined : limit + reserve);

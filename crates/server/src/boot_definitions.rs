@@ -6,7 +6,6 @@
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use auth::{HashingAlgorithm, hash_definitions};
 use broker::Broker;
@@ -14,21 +13,16 @@ use broker::admin::AuditScope;
 use broker_core::Metadata;
 use broker_core::audit::{Actor, Interface};
 use broker_core::definitions::{Definitions, unknown_fields};
-use broker_core::metadata::{Feature, MetadataChange};
+use broker_core::metadata::MetadataChange;
 use broker_core::policy_value::PolicyValue;
 use settings::{Problem, Settings, SettingsError, TextPosition};
 use sha2::{Digest, Sha256};
-use tokio::time::{sleep, timeout};
 
 use crate::definitions_dry_run::DryRun;
 use crate::revisions::{FileRevisions, FileSet, Revision, text_of};
 use crate::wiring;
 
 const DEFINES_NOTHING: &str = "the file is empty or defines nothing; check how it is generated";
-
-/// How long a start waits for the other nodes, if its definitions need the features of this release.
-const FEATURES_WAIT_MAX: Duration = Duration::from_secs(60);
-const FEATURES_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the definitions cannot be imported.
 #[derive(Debug, thiserror::Error)]
@@ -118,42 +112,20 @@ fn defines_nothing(definitions: &Definitions) -> bool {
     *definitions == Definitions::default()
 }
 
-/// Checks that a copy of the broker's metadata accepts all files. A new cluster enables the features of
-/// this release only once all its nodes have linked, so files that need those wait for that.
+/// Checks that a copy of the broker's metadata accepts all files.
 async fn check_against(
     broker: &Broker,
     path: &Path,
     files: &Arc<[(PathBuf, Definitions)]>,
 ) -> Result<(), DefinitionsError> {
-    let check = |prepare: fn(Metadata) -> Metadata| {
-        let (broker, files) = (broker.clone(), files.clone());
-        let checking = tokio::task::spawn_blocking(move || {
-            let metadata = broker.metadata().clone();
-            simulate(DryRun::new(prepare(metadata), false), &files).map(drop)
-        });
-        async move {
-            checking
-                .await
-                .map_err(|error| refused(path, error.to_string()))?
-        }
-    };
-    let has_features = || broker.metadata().has_feature(Feature::SafeDefaults);
-    let had_features = has_features();
-    let checked = check(std::convert::identity).await;
-    if checked.is_ok() || had_features {
-        return checked;
-    }
-    check(Metadata::upgraded).await?;
-    tracing::info!("waiting to import the definitions until all nodes run this release");
-    let enabled = async {
-        while !has_features() {
-            sleep(FEATURES_POLL_INTERVAL).await;
-        }
-    };
-    match timeout(FEATURES_WAIT_MAX, enabled).await {
-        Ok(()) => check(std::convert::identity).await,
-        Err(_) => checked,
-    }
+    let (broker, files) = (broker.clone(), files.clone());
+    let checking = tokio::task::spawn_blocking(move || {
+        let metadata = broker.metadata().clone();
+        simulate(DryRun::new(metadata, false), &files).map(drop)
+    });
+    checking
+        .await
+        .map_err(|error| refused(path, error.to_string()))?
 }
 
 /// Imports the files in memory. Returns warnings.

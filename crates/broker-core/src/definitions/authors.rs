@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::report::{ImportReport, ImportedObject};
-use super::{Definitions, ParameterDefinition, parse_tags};
+use super::{Definitions, ParameterDefinition, migrate};
 use crate::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use crate::names::{UserName, VhostName};
 
@@ -32,12 +32,10 @@ impl<'a> LinkAuthors<'a> {
             }
             _ => None,
         });
-        // Release 0.2.0 enforced authors, but did not export them.
-        let is_old = definitions.may_be_of_release_0_2_0();
         Self {
             metadata,
             granted: granted.collect(),
-            may_omit_authors: is_old && has_policymaker(metadata, definitions),
+            may_omit_authors: migrate::may_omit_authors(metadata, definitions),
         }
     }
 
@@ -85,7 +83,8 @@ impl<'a> LinkAuthors<'a> {
         match author {
             ParameterAuthor::User(user) => {
                 let record = self.metadata.user(user);
-                !record.is_some_and(|record| has_tag(&record.tags, "administrator"))
+                !record
+                    .is_some_and(|record| record.tags.iter().any(|tag| &**tag == "administrator"))
             }
             ParameterAuthor::External(_) | ParameterAuthor::Unknown => true,
             ParameterAuthor::Operator | ParameterAuthor::File(_) | ParameterAuthor::PolicyFiles => {
@@ -93,18 +92,4 @@ impl<'a> LinkAuthors<'a> {
             }
         }
     }
-}
-
-/// Returns whether a stored or a defined user is a policymaker and not an administrator.
-fn has_policymaker(metadata: &Metadata, definitions: &Definitions) -> bool {
-    let stored = metadata.users().map(|(_, record)| record.tags.clone());
-    let defined = definitions.users.iter().flatten();
-    let defined = defined.filter_map(|user| user.tags.as_ref().map(parse_tags));
-    stored
-        .chain(defined)
-        .any(|tags| has_tag(&tags, "policymaker") && !has_tag(&tags, "administrator"))
-}
-
-fn has_tag(tags: &[Box<str>], tag: &str) -> bool {
-    tags.iter().any(|own| &**own == tag)
 }

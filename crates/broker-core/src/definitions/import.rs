@@ -21,13 +21,13 @@ use super::report::{ImportReport, ImportedObject};
 use super::unsupported::{
     convert_foreign_policy_keys, drop_retired_arguments, drop_retired_policy_keys,
 };
-use super::{BindingDefinition, Definitions, ParameterDefinition, UserDefinition};
+use super::{BindingDefinition, Definitions, ParameterDefinition, UserDefinition, migrate};
 use crate::arguments::QUEUE_TYPE;
 use crate::foreign_settings::{self, DEDUPLICATION};
 use crate::ids::NodeId;
 use crate::metadata::{
     EVENT_EXCHANGE, Metadata, MetadataChange, ParameterAuthor, QueueDeclaration, Vhost,
-    has_changed_default, is_standard_exchange,
+    is_standard_exchange,
 };
 use crate::names::{UserName, VhostName};
 use crate::password_format::{HashingAlgorithm, why_uncheckable};
@@ -85,13 +85,6 @@ impl Definitions {
         }
     }
 
-    /// Returns whether release 0.2.0 may have made this export. It named itself 0.1.0. Such a file is
-    /// somebody's backup: read as a current one, its shovels would drop unroutable messages, and the
-    /// links of its policymakers would gain all permissions without a warning.
-    pub(super) fn may_be_of_release_0_2_0(&self) -> bool {
-        matches!(self.product_version.as_deref(), Some("0.1.0" | "0.2.0"))
-    }
-
     fn hashing_algorithm(&self) -> &'static str {
         let version = self
             .rabbit_version
@@ -112,7 +105,7 @@ impl Definitions {
     ///
     /// # Errors
     /// `DefinitionsNameless`, `DefinitionsVhostMissing` for an element whose vhost neither exists
-    /// nor is defined, `PasswordPlaceholder` and `UpgradeUnfinished` for a link, and those of
+    /// nor is defined, `PasswordPlaceholder` for a link, and those of
     /// `table_of` for arguments. Other errors occur only when the changes are applied.
     pub fn changes(&self, metadata: &Metadata) -> Result<Vec<MetadataChange>> {
         Ok(self.plan(metadata)?.changes)
@@ -130,7 +123,7 @@ impl Definitions {
     /// tracing, the defaults of vhosts, and queues that exceed the `max-queues` that it sets.
     ///
     /// # Errors
-    /// Those of [`Definitions::changes`], and `UpgradeUnfinished` for a pause.
+    /// Those of [`Definitions::changes`].
     pub fn plan_import(&self, metadata: &Metadata) -> Result<ImportPlan> {
         self.plan_cluster(ImportPlanner::new(metadata, None, self.source()))
     }
@@ -397,23 +390,9 @@ impl<'a> ImportPlanner<'a> {
         }
         for parameter in late {
             let mut parameter = parameter.clone();
-            if parameter.keeps_unroutable || definitions.may_be_of_release_0_2_0() {
-                self.keep_unroutable(&mut parameter)?;
-            }
+            let vhost = self.resolve_vhost(parameter.vhost.as_ref())?;
+            migrate::keep_unroutable(self.metadata, definitions, &vhost, &mut parameter);
             self.parameter(&parameter, &authors)?;
-        }
-        Ok(())
-    }
-
-    /// Gives a shovel of release 0.2.0 the default that it had, unless an equal one is stored.
-    fn keep_unroutable(&self, link: &mut ParameterDefinition) -> Result<()> {
-        let vhost = self.resolve_vhost(link.vhost.as_ref())?;
-        let stored = self.metadata.parameter(&link.component, &vhost, &link.name);
-        if has_changed_default(&link.component, &link.value)
-            && stored.is_none_or(|stored| stored.value != link.value)
-            && let PolicyValue::Map(keys) = &mut link.value
-        {
-            keys.push(("dest-mandatory".into(), PolicyValue::Bool(true)));
         }
         Ok(())
     }
@@ -465,10 +444,7 @@ impl<'a> ImportPlanner<'a> {
             ParameterAuthor::User(_) | ParameterAuthor::External(_)
         );
         let hides_passwords = is_user && (link.hides_passwords || was_hidden);
-        if hides_passwords {
-            metadata.check_can_hide_passwords()?;
-        }
-        let pause = self.link_pause(&vhost, &link)?;
+        let pause = self.link_pause(&vhost, &link);
         self.changes.extend(pause.before);
         self.changes.push(MetadataChange::SetParameter {
             component: link.component,

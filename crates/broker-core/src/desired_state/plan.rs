@@ -13,9 +13,9 @@ use crate::definitions::{
     PolicyDefinition, QueueDefinition, UserDefinition, VhostDefinition,
 };
 use crate::metadata::{
-    Destination, EntryState, Feature, FileChanges, FileDefaults, FileObject, FileOwner, FilePolicy,
-    Limits, Metadata, MetadataChange, MetadataEvent, ParameterAuthor, PolicyPlan, SetId,
-    UserRecord, keep_last_reconfigurations,
+    Destination, EntryState, FileChanges, FileDefaults, FileObject, FileOwner, FilePolicy, Limits,
+    Metadata, MetadataChange, MetadataEvent, ParameterAuthor, PolicyPlan, SetId, UserRecord,
+    keep_last_reconfigurations,
 };
 use crate::names::{NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy::PolicyScope;
@@ -162,7 +162,7 @@ impl DesiredState {
         hash: HashPassword<'_>,
         holders: &mut PolicyHolders,
     ) -> Result<FilePlan, Box<ImportError>> {
-        self.check_set(metadata).map_err(unnamed_error)?;
+        self.check_set().map_err(unnamed_error)?;
         let (named, set) = (self.named_objects(), self.set_id(owner));
         let conversions = self.type_changes(metadata);
         let mut planner = Planner {
@@ -244,15 +244,12 @@ impl DesiredState {
         Ok(FilePlan { waiting, ..plan })
     }
 
-    fn check_set(&self, metadata: &Metadata) -> Result<(), Refusal> {
+    fn check_set(&self) -> Result<(), Refusal> {
         let file = self.objects.surroundings.file_names.first();
         if file.is_some_and(|name| name.len() > NAME_BYTES_MAX) {
             return Err(Refusal::NameTooLong {
                 what: "policy file".into(),
             });
-        }
-        if self.objects.name.is_some() {
-            metadata.require_feature(Feature::SafeDefaults, "a policy file with a `name`")?;
         }
         Ok(())
     }
@@ -590,7 +587,7 @@ impl Planner {
         let created = Vec::from_iter(candidates.filter(is_created).cloned());
         let gained = BTreeSet::from_iter(created.iter().chain(&adopted));
         let (records, moved) = state.set_changes((before, &self.after), set, &gained, self.left);
-        let has_records = !records.is_empty() && before.has_feature(Feature::SafeDefaults);
+        let has_records = !records.is_empty();
         let adopted_count = adopted.len() + moved;
         let change = match (&self.changes[..], adopted.len(), has_records) {
             ([], 0, false) => None,

@@ -2,7 +2,7 @@
 //!
 //! A change carries every input that is not deterministic: generated names, owners, password hashes
 //! and current counts. Logged changes must stay readable by all later releases, so add fields with
-//! `#[serde(default)]` and never rename one.
+//! `#[serde(default)]` and never rename one. `needed_feature` keeps an addition from the previous release.
 
 use amqp::Table;
 use serde::{Deserialize, Serialize};
@@ -132,7 +132,7 @@ pub enum MetadataChange {
     },
     /// Applies several changes, or none of them.
     ApplyFiles(FileChanges),
-    /// Applies the changes of an import, or none of them. It needs `Feature::SafeDefaults`.
+    /// Applies the changes of an import, or none of them.
     Import {
         changes: Vec<MetadataChange>,
         /// The user that new exchanges record.
@@ -152,11 +152,10 @@ pub enum MetadataChange {
             skip_serializing_if = "ParameterAuthor::is_unknown"
         )]
         author: ParameterAuthor,
-        /// See `Parameter::hides_passwords`. It needs `Feature::SafeDefaults`.
+        /// See `Parameter::hides_passwords`.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         hides_passwords: bool,
-        /// Whether the link is paused in the same step, so that it never starts. It needs
-        /// `Feature::SafeDefaults`.
+        /// Whether the link is paused in the same step, so that it never starts.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pauses: bool,
     },
@@ -203,7 +202,7 @@ pub enum MetadataChange {
     /// Creates a queue, or confirms that an equivalent one exists.
     DeclareQueue(QueueDeclaration),
     /// Like `DeclareQueue`, but also beyond the `max-queues` of its user. Only an administrator's import
-    /// may propose it. It needs `Feature::SafeDefaults`.
+    /// may propose it.
     ImportQueue {
         declaration: QueueDeclaration,
         /// Whether the `max-queues` of the vhost may be exceeded too.
@@ -229,11 +228,11 @@ pub enum MetadataChange {
     SetQueuePaused {
         queue: QueueId,
         paused: bool,
-        /// The end time of the pause, in place of any earlier one. It needs `Feature::SafeDefaults`.
+        /// The end time of the pause, in place of any earlier one.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until_ms: Option<u64>,
     },
-    /// Like `SetQueuePaused`, for a queue whose id is not known yet. It needs `Feature::SafeDefaults`.
+    /// Like `SetQueuePaused`, for a queue whose id is not known yet.
     SetNamedQueuePaused {
         vhost: VhostName,
         queue: QueueName,

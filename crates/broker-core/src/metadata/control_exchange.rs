@@ -1,7 +1,7 @@
 //! The names of the control exchanges. They exist in every vhost without a record, and a message
 //! published to one is a command about a delivery.
 
-use super::{Feature, Metadata};
+use super::Metadata;
 use crate::names::VhostName;
 use crate::refusal::Result;
 
@@ -35,23 +35,8 @@ impl Metadata {
     /// declared such an exchange before the name was reserved, because that one must keep routing.
     ///
     /// # Errors
-    /// `VhostNotFound`, or `UpgradeUnfinished` while a node may not know the command.
+    /// `VhostNotFound`.
     pub fn has_control_exchange(&self, vhost: &VhostName, name: &str) -> Result<bool> {
-        let Some(control) = ControlExchange::named(name) else {
-            return Ok(false);
-        };
-        if self.vhost(vhost)?.exchange(name).is_some() {
-            return Ok(false);
-        }
-        if control == ControlExchange::RetryAfter {
-            self.require_feature(Feature::SafeDefaults, "the exchange 'sluicemq.retry-after'")?;
-        }
-        Ok(true)
-    }
-
-    /// Returns whether new exchanges cannot have its name. Release 0.5.0 accepts the name
-    /// `sluicemq.retry-after`, and a replay of its log must do the same.
-    pub(super) fn reserves_name_of(&self, control: ControlExchange) -> bool {
-        control != ControlExchange::RetryAfter || self.has_feature(Feature::SafeDefaults)
+        Ok(ControlExchange::named(name).is_some() && self.vhost(vhost)?.exchange(name).is_none())
     }
 }

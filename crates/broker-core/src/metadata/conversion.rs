@@ -97,7 +97,7 @@ impl Conversion {
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs, reason = "the variant says what its fields are")]
 pub enum ConversionStep {
-    /// Requests the conversion of all these queues, or of none. It needs `Feature::SafeDefaults`.
+    /// Requests the conversion of all these queues, or of none.
     Request {
         vhost: VhostName,
         queues: Vec<QueueName>,

@@ -2,29 +2,28 @@
 //!
 //! A flag is enabled by a logged change, so all nodes and all replays switch at the same position,
 //! and a node knows it after a restart even while its peers are down. It is never disabled.
+//! `needed_feature` names the changes that are refused until then.
 
 use serde::{Deserialize, Serialize};
 
 use super::event::MetadataEvent;
 use super::reconfigure::ChangedPolicies;
 use super::{DefaultQueueSettings, Metadata, MetadataChange};
-use crate::policy::Definition;
 use crate::refusal::{Refusal, Result};
-use crate::setting_table::rows::MAX_WAIT;
 
 /// A feature that an earlier release lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Feature {
-    /// Of release 0.3.0. A node that serves has this and the next two, so only `migrate` asks for them.
+    /// Of release 0.3.0. A node that serves has this and the next three, so only `migrate` asks for them.
     MessageAccounting,
     /// Of release 0.4.0.
     CompatibleDeclarations,
     /// Of release 0.5.0.
     DeliveryControls,
-    /// Since 0.6.0: links between nodes are always encrypted.
+    /// Of release 0.6.0.
     SafeDefaults,
-    /// Of release 0.7.0.
+    /// Of release 0.7.0. From then on, the cluster refuses a node of 0.6.0.
     ExactRules,
 }
 
@@ -63,26 +62,13 @@ impl Metadata {
     /// the order in which they must be logged.
     pub fn due_upgrades(&self) -> Vec<MetadataChange> {
         let mut changes = self.due_migrations();
-        changes.extend(self.change_to_enable(Feature::SafeDefaults));
+        changes.extend(self.change_to_enable(Feature::ExactRules));
         changes
     }
 
     /// Returns the change that enables a feature, unless it is enabled.
     pub fn change_to_enable(&self, feature: Feature) -> Option<MetadataChange> {
         (!self.has_feature(feature)).then_some(MetadataChange::EnableFeature { feature })
-    }
-
-    /// Refuses a policy or vhost defaults with a key that release 0.5.0 refuses, until no node runs it.
-    pub(super) fn check_keys_are_enabled(&self, definition: &Definition) -> Result<()> {
-        match definition.get(MAX_WAIT.key) {
-            Some(_) => self.check_can_set_max_wait(),
-            None => Ok(()),
-        }
-    }
-
-    pub(super) fn check_can_set_max_wait(&self) -> Result<()> {
-        let what = format!("the setting '{}'", MAX_WAIT.key);
-        self.require_feature(Feature::SafeDefaults, &what)
     }
 
     pub(super) fn enable_feature(&mut self, feature: Feature, events: &mut Vec<MetadataEvent>) {

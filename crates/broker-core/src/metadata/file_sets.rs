@@ -111,7 +111,7 @@ impl SetEntry {
 /// The names of the files from which each of the broker's own sets was last applied.
 pub type SetFiles = BTreeMap<Option<SetName>, BTreeSet<Box<str>>>;
 
-/// How applying a set changes the records. It needs `Feature::SafeDefaults`.
+/// How applying a set changes the records.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SetChanges {

@@ -1,7 +1,7 @@
-//! The rules from before the *floor*, which is the rules of release 0.5.0. **This module is frozen.**
+//! The rules from before the *floor*, which is the rules of release 0.6.0. **This module is frozen.**
 //!
 //! Every log is replayed onto the rules of release 0.1.0, and must give the outcomes that it gave when
-//! it was written, or later queues would get other ids. Four logged changes lead from there to the
+//! it was written, or later queues would get other ids. Five logged changes lead from there to the
 //! floor. A node serves only after them, so no other module asks for one of them.
 //!
 //! | Change | What begins with it |
@@ -10,6 +10,7 @@
 //! | `UpgradeRules` (0.2.0) | See `rule_upgrade` |
 //! | `MessageAccounting` (0.3.0) | Work queues and default dead-letter queues. Classic queues may ignore the consumer timeout |
 //! | `DeliveryControls` (0.5.0) | A default and a maximum prefetch, the isolation of poison messages, and policies that tighten a work queue |
+//! | `SafeDefaults` (0.6.0) | See `release_0_5_0`. Failed deliveries need not count plainly, and a quorum queue can have `reject-publish-dlx` |
 //!
 //! `CompatibleDeclarations` is logged first, because the others would hide the origin of the `shovels`.
 //! `judge` refuses the entries that an earlier release did not know, `declarations` has the earlier checks of
@@ -17,6 +18,7 @@
 
 mod declarations;
 mod judge;
+mod release_0_5_0;
 mod resolution;
 mod rule_upgrade;
 mod shovels;
@@ -28,7 +30,7 @@ pub(crate) use shovels::has_changed_default;
 use super::{Feature, Metadata, MetadataChange};
 
 impl Metadata {
-    /// Returns the changes that are still needed to reach the *floor*, the rules of release 0.5.0, in
+    /// Returns the changes that are still needed to reach the *floor*, the rules of release 0.6.0, in
     /// the order in which they must be logged. A node logs them before it serves.
     pub fn due_migrations(&self) -> Vec<MetadataChange> {
         let changes = [
@@ -36,6 +38,7 @@ impl Metadata {
             (!self.has_upgraded_rules()).then_some(MetadataChange::UpgradeRules),
             self.change_to_enable(Feature::MessageAccounting),
             self.change_to_enable(Feature::DeliveryControls),
+            self.change_to_enable(Feature::SafeDefaults),
         ];
         changes.into_iter().flatten().collect()
     }
@@ -52,7 +55,7 @@ impl Metadata {
         }
     }
 
-    fn has_reached_floor(&self) -> bool {
+    fn has_rules_of_0_5_0(&self) -> bool {
         self.has_upgraded_rules()
             && self.has_feature(Feature::CompatibleDeclarations)
             && self.has_feature(Feature::MessageAccounting)

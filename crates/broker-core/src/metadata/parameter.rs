@@ -3,7 +3,7 @@
 use super::event::MetadataEvent;
 use super::record::{Parameter, ParameterAuthor, PauseCause};
 use super::size_limits::PARAMETERS_MAX;
-use super::{Feature, Metadata, check_capacity, check_name_length};
+use super::{Metadata, check_capacity, check_name_length};
 use crate::names::{NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
@@ -109,15 +109,9 @@ impl Metadata {
         Ok(())
     }
 
-    /// Checks that every node knows [`Parameter::hides_passwords`].
-    pub(crate) fn check_can_hide_passwords(&self) -> Result<()> {
-        let what = "a link that keeps the password of another author";
-        self.require_feature(Feature::SafeDefaults, what)
-    }
-
     /// Hides from a new user the passwords that a deleted user of that name has typed.
     pub(super) fn hide_passwords_from(&mut self, user: &UserName) {
-        if !self.has_feature(Feature::SafeDefaults) {
+        if self.predates_hidden_passwords() {
             return;
         }
         let author = ParameterAuthor::User(user.clone());

@@ -4,28 +4,13 @@ use std::sync::Arc;
 
 use super::event::MetadataEvent;
 use super::record::QueueRecord;
-use super::{Feature, Metadata, MetadataChange};
+use super::{Metadata, MetadataChange};
 use crate::ids::QueueId;
 use crate::names::{QueueName, VhostName};
 use crate::refusal::{Refusal, Result, StreamError};
 use crate::settings::QueueKind;
 
 impl Metadata {
-    /// Returns the change that pauses a queue, until the wall time `until_ms` if that is given.
-    ///
-    /// # Errors
-    /// `UpgradeUnfinished` for an end time, which a node of release 0.5.0 would ignore.
-    pub fn change_to_pause(&self, queue: QueueId, until_ms: Option<u64>) -> Result<MetadataChange> {
-        if until_ms.is_some() {
-            self.require_feature(Feature::SafeDefaults, "a pause with an end time")?;
-        }
-        Ok(MetadataChange::SetQueuePaused {
-            queue,
-            paused: true,
-            until_ms,
-        })
-    }
-
     /// Returns a change for each pause whose end time is not after `now_ms`.
     pub fn due_pause_ends(&self, now_ms: u64) -> Vec<MetadataChange> {
         let due = self.pause_ends.iter().filter(|(_, at)| **at <= now_ms);

@@ -14,7 +14,7 @@ use super::queue_checks::{
 use super::record::QueueRecord;
 use super::size_limits::QUEUES_MAX;
 use super::vhost::Vhost;
-use super::{Feature, Metadata, check_capacity, check_name_length, limits};
+use super::{Metadata, check_capacity, check_name_length, limits};
 use crate::arguments::{
     check_dead_letter_exchange, check_queue_arguments, check_work_queue_arguments, initial_offset,
     queue_kind,
@@ -279,7 +279,7 @@ impl Metadata {
     }
 
     fn initial_offset_of(&self, wanted: &QueueDeclaration, kind: QueueKind) -> u64 {
-        if kind != QueueKind::Stream || !self.has_feature(Feature::SafeDefaults) {
+        if kind != QueueKind::Stream || self.predates_initial_offsets() {
             return 0;
         }
         initial_offset(&wanted.arguments, &wanted.queue, &wanted.vhost).unwrap_or(0)

@@ -30,8 +30,6 @@ fn an_exchange_from_before_the_upgrade_keeps_its_name_until_it_is_deleted() {
         metadata.apply(&change).unwrap();
     }
     metadata.apply(&declaration(&taken)).unwrap();
-    let early = metadata.has_control_exchange(&free, NAME);
-    assert!(matches!(early, Err(Refusal::UpgradeUnfinished { .. })));
 
     let mut metadata = metadata.upgraded();
     assert!(metadata.has_control_exchange(&free, NAME).unwrap());

@@ -46,11 +46,8 @@ fn an_invalid_argument_is_refused_unless_an_earlier_release_has_logged_it() {
 }
 
 #[test]
-fn it_cannot_be_set_until_all_nodes_know_it() {
-    let mut metadata = Metadata::default();
-    for migration in metadata.due_migrations() {
-        metadata.apply(&migration).unwrap();
-    }
+fn it_is_refused_in_a_log_of_release_0_5_0() {
+    let mut metadata = super::features::of_release_0_5_0();
     let vhost = change(json!({"change": "put_vhost", "vhost": "/", "record": {}}));
     metadata.apply(&vhost).unwrap();
     let defaults =

@@ -3,13 +3,15 @@
 use amqp::Table;
 
 use super::additive_policies::{queue, with_queue};
-use crate::ids::QueueId;
 use crate::metadata::{Metadata, MetadataChange, QueueDeleteReason};
-use crate::refusal::Refusal;
 
 fn pause(metadata: &mut Metadata, until_ms: Option<u64>) {
-    let change = metadata.change_to_pause(queue(metadata).id, until_ms);
-    metadata.apply(&change.unwrap()).unwrap();
+    let change = MetadataChange::SetQueuePaused {
+        queue: queue(metadata).id,
+        paused: true,
+        until_ms,
+    };
+    metadata.apply(&change).unwrap();
 }
 
 #[test]
@@ -49,12 +51,4 @@ fn a_resumed_or_deleted_queue_leaves_no_end_time() {
         metadata.apply(&change).unwrap();
         assert!(metadata.due_pause_ends(10).is_empty());
     }
-}
-
-#[test]
-fn only_an_end_time_waits_for_the_upgrade() {
-    let metadata = Metadata::default();
-    assert!(metadata.change_to_pause(QueueId(1), None).is_ok());
-    let refused = metadata.change_to_pause(QueueId(1), Some(10));
-    assert!(matches!(refused, Err(Refusal::UpgradeUnfinished { .. })));
 }

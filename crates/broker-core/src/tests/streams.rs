@@ -9,7 +9,7 @@ use super::queue_arguments::declaration;
 use crate::metadata::Metadata;
 use crate::refusal::Refusal;
 use crate::settings::INITIAL_OFFSET_MAX;
-use crate::value_checks::{check_change, check_understood};
+use crate::value_checks::check_change;
 
 #[test]
 fn a_stream_is_durable_and_takes_only_its_own_arguments() {
@@ -97,21 +97,11 @@ fn an_initial_offset_is_checked_and_fixed() {
 }
 
 #[test]
-fn an_initial_offset_waits_for_the_upgrade_and_moves_no_earlier_stream() {
-    let mut metadata = Metadata::default();
-    for migration in metadata.due_migrations() {
-        metadata.apply(&migration).unwrap();
-    }
+fn an_initial_offset_moves_no_stream_of_release_0_5_0() {
+    let mut metadata = super::features::of_release_0_5_0();
     let vhost = serde_json::from_value(json!({"change": "put_vhost", "vhost": "/", "record": {}}));
     metadata.apply(&vhost.unwrap()).unwrap();
     let change = declaration("stream", starting_at(Value::I64(500)));
-    let refused = check_understood(&change, &|| &metadata);
-    assert!(matches!(refused, Err(Refusal::UpgradeUnfinished { .. })));
-    let upgraded = metadata.clone().upgraded();
-    assert!(check_understood(&change, &|| &upgraded).is_ok());
-
-    // A node of release 0.5.0 logs it, and its clients may declare the stream again.
     metadata.apply(&change).unwrap();
-    assert!(check_understood(&change, &|| &metadata).is_ok());
     assert_eq!(queue(&metadata.upgraded()).initial_offset, 0);
 }

@@ -131,16 +131,6 @@ impl Broker {
         replication.local.options.network.local_address()
     }
 
-    /// Returns whether the links between the nodes use TLS. Without certificates, that to a node of
-    /// release 0.5.0 does not.
-    pub fn has_encrypted_links(&self) -> bool {
-        self.node().replication.as_ref().is_some_and(|replication| {
-            let local = &replication.local;
-            let is_plain = |node: &NodeId| local.links.runs_previous_release(*node);
-            local.options.network.is_encrypted() || !local.other_nodes().iter().any(is_plain)
-        })
-    }
-
     /// Returns the replica group that holds users, policies and topology.
     pub fn metadata_group(&self) -> Option<GroupView> {
         let group = self.node().replication.as_ref()?.local.metadata_group()?;

@@ -4,15 +4,13 @@ use std::future::poll_fn;
 use std::pin::pin;
 
 use broker_core::definitions::{ImportError, ImportPlan, ImportReport, Importer, Rehearsal};
-use broker_core::metadata::{Feature, FileChanges, FileOwner, MetadataChange};
+use broker_core::metadata::MetadataChange;
 use broker_core::{Refusal, UserName};
 
 use crate::base::{clock, offload};
 use crate::broker::Broker;
 use crate::metadata::PROBE;
 
-/// The most attempts of an import that policy files or other imports keep overtaking.
-const ATTEMPTS_MAX: usize = 100;
 /// The most bytes that placement adds to a change, and its separator.
 const PLACEMENT_BYTES_MAX: u64 = 64;
 
@@ -48,16 +46,10 @@ impl Broker {
             // What looks unchanged here may have been changed. This node is current once it has applied this.
             node.apply(&PROBE).await.map_err(import_error)?;
         }
-        for _ in 0..ATTEMPTS_MAX {
-            let (changes, report) = offload::blocking(|| self.rehearse(&plan, author))?;
-            if self.commit_import(changes).await.map_err(import_error)? {
-                log(&report);
-                return Ok(report);
-            }
-        }
-        let what = "the import was not applied, because policy files or other imports kept being \
-                    applied before it; try again";
-        Err(import_error(Refusal::NoMajority { what: what.into() }))
+        let (changes, report) = offload::blocking(|| self.rehearse(&plan, author))?;
+        self.commit_import(changes).await.map_err(import_error)?;
+        log(&report);
+        Ok(report)
     }
 
     /// Waits until this node runs no import.
@@ -73,8 +65,6 @@ impl Broker {
     ) -> Result<(Vec<MetadataChange>, ImportReport), Box<ImportError>> {
         let store = &self.node().engine.metadata;
         let metadata = store.read().clone();
-        let is_upgraded = metadata.has_feature(Feature::SafeDefaults);
-        let first_sequence = metadata.file_sequence();
         let importer = Importer {
             author,
             event_vhost: self.node().context().stats.audit.event_vhost(),
@@ -84,41 +74,25 @@ impl Broker {
         let batches = rehearsal.take_batches(store.parts_bytes_max(), |change| {
             serde_json::to_vec(change).map_or(0, |json| json.len() as u64) + PLACEMENT_BYTES_MAX
         });
-        let changes = (first_sequence..).zip(batches).map(|(sequence, changes)| {
-            if is_upgraded {
-                let author = author.cloned();
-                return MetadataChange::Import { changes, author };
-            }
-            // The only compound change that release 0.5.0 knows. It gives the files no object.
-            MetadataChange::ApplyFiles(FileChanges {
-                sequence,
-                deletion_round: None,
-                owner: FileOwner::Client,
-                changes,
-                created: Vec::new(),
-                adopted: Vec::new(),
-                set: None,
-            })
+        let changes = batches.into_iter().map(|changes| MetadataChange::Import {
+            changes,
+            author: author.cloned(),
         });
         Ok((changes.collect(), rehearsal.report))
     }
 
-    /// Returns false if a change has done nothing, because another one has taken its sequence number.
-    async fn commit_import(&self, changes: Vec<MetadataChange>) -> Result<bool, Refusal> {
+    async fn commit_import(&self, changes: Vec<MetadataChange>) -> Result<(), Refusal> {
         for (committed, change) in changes.iter().enumerate() {
             // The limit must not refuse a backup, or stop the start of a node that imports a file.
             let applied = self.node().apply_without_object_limit(change, None).await;
-            let outcome = applied.inspect_err(|refusal| {
+            applied.inspect_err(|refusal| {
                 if committed > 0 {
                     tracing::warn!(committed, batches = changes.len(), %refusal,
                         "definitions import stopped at a refused batch; earlier batches are kept");
                 }
             })?;
-            if outcome.is_empty() && matches!(change, MetadataChange::ApplyFiles(_)) {
-                return Ok(false);
-            }
         }
-        Ok(true)
+        Ok(())
     }
 }
 

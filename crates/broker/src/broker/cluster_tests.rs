@@ -84,7 +84,7 @@ async fn cluster_with_a_queue(size: usize) -> (TempDir, Vec<Broker>) {
         .map(|(node, listener)| Broker::open(member_options(&dir, node, listener, &members)));
     let brokers = futures::future::try_join_all(opening).await.unwrap();
     let is_ready = |broker: &Broker| {
-        broker.readiness().is_ok() && broker.metadata().has_feature(Feature::SafeDefaults)
+        broker.readiness().is_ok() && broker.metadata().has_feature(Feature::ExactRules)
     };
     until("the nodes are ready", || brokers.iter().all(is_ready)).await;
     let declaration = declare_quorum_queue("q", Vec::new());

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use broker_core::metadata::{Feature, GroupId, Metadata, QueueId};
+use broker_core::metadata::{GroupId, Metadata, QueueId};
 use broker_core::queue::ArrivalRules;
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
@@ -16,7 +16,7 @@ use crate::format::logged_rules::RulesByQueue;
 
 #[derive(Default)]
 pub(crate) struct RuleTable {
-    /// Whether all nodes can read a batch that has rules.
+    /// False while the start waits for the floor, because the log may then reach a node of 0.5.0.
     is_enabled: AtomicBool,
     /// Only the queues whose rules are not the default, and only their groups. No other lock is taken
     /// under this one.
@@ -26,7 +26,7 @@ pub(crate) struct RuleTable {
 impl RuleTable {
     /// Call after each change of the metadata, before that counts as applied.
     pub(crate) fn update(&self, metadata: &Metadata) {
-        let is_enabled = metadata.has_feature(Feature::SafeDefaults);
+        let is_enabled = metadata.due_migrations().is_empty();
         self.is_enabled.store(is_enabled, Ordering::Release);
     }
 

@@ -16,29 +16,20 @@ fn records_author(change: &MetadataChange) -> bool {
     matches!(change, MetadataChange::DeclareExchange { .. })
 }
 
-/// Encodes a change for the log. Its author and its revision are additional fields, which release
-/// 0.1.0 ignores.
+/// Encodes a change for the log. Its author is an additional field.
 pub(super) fn write_change(
     change: &MetadataChange,
     author: Option<&UserName>,
-    revision: Option<u32>,
 ) -> serde_json::Result<Vec<u8>> {
     #[derive(Serialize)]
-    struct Annotated<'a> {
+    struct Authored<'a> {
         #[serde(flatten)]
         change: &'a MetadataChange,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        author: Option<&'a UserName>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        revision: Option<u32>,
+        author: &'a UserName,
     }
-    match (author.filter(|_| records_author(change)), revision) {
-        (None, None) => serde_json::to_vec(change),
-        (author, revision) => serde_json::to_vec(&Annotated {
-            change,
-            author,
-            revision,
-        }),
+    match author.filter(|_| records_author(change)) {
+        Some(author) => serde_json::to_vec(&Authored { change, author }),
+        None => serde_json::to_vec(change),
     }
 }
 
@@ -119,7 +110,7 @@ mod tests {
             arguments: [("author", "somebody else")].into_iter().collect(),
         };
         for author in [None, Some(UserName::new("ann"))] {
-            let json = write_change(&change, author.as_ref(), None).unwrap();
+            let json = write_change(&change, author.as_ref()).unwrap();
             assert_eq!(read_change(&json).unwrap(), change);
             assert_eq!(read_author(&json, &change), author);
         }

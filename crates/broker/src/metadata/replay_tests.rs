@@ -7,7 +7,22 @@ use broker_core::policy_value::PolicyValue;
 use broker_core::{QueueName, VhostName, value_checks};
 
 use super::json::{read_change, write_change};
-use crate::migrate::revision::{check, for_change};
+use crate::migrate::revision::check;
+
+/// Encodes a change as the releases 0.2.0 to 0.6.0 did if it needed a revision.
+fn with_revision(change: &MetadataChange, revision: u32) -> Vec<u8> {
+    let mut json = serde_json::to_vec(change).unwrap();
+    json.pop();
+    json.extend(format!(r#","revision":{revision}}}"#).bytes());
+    json
+}
+
+/// Returns the changes that lead to the rules of release 0.5.0.
+fn migrations_to_0_5_0() -> Vec<MetadataChange> {
+    let mut changes = Metadata::default().due_migrations();
+    changes.pop();
+    changes
+}
 
 fn declaration(argument: &str, value: Value) -> MetadataChange {
     let mut arguments = Table::new();
@@ -52,10 +67,10 @@ fn a_change_that_the_first_release_refused_stays_refused_in_a_replay() {
         (declaration("x-dead-letter-routing-key", binary), true),
         (declaration("x-dead-letter-routing-key", "k".into()), false),
     ] {
-        let old = write_change(&change, None, None).unwrap();
+        let old = write_change(&change, None).unwrap();
         assert_eq!(old, serde_json::to_vec(&change).unwrap());
         assert_eq!(check(&metadata, &change, &old).is_err(), was_refused);
-        let new = write_change(&change, None, for_change(&change, || false)).unwrap();
+        let new = with_revision(&change, 2);
         assert_eq!(read_change(&new).unwrap(), change);
         assert!(check(&metadata, &change, &new).is_ok());
     }
@@ -74,7 +89,7 @@ fn a_new_key_in_the_log_of_an_earlier_release_has_the_outcome_that_it_had() {
             {"name": "p", "pattern": "", "definition": {"max-consumers": 1}}}"#;
     let policy = read_change(refused).unwrap();
     assert!(check(&metadata, &policy, refused).is_err());
-    let new = write_change(&policy, None, for_change(&policy, || false)).unwrap();
+    let new = with_revision(&policy, 3);
     assert_eq!(read_change(&new).unwrap(), policy);
     assert!(check(&metadata, &policy, &new).is_ok());
 
@@ -85,7 +100,7 @@ fn a_new_key_in_the_log_of_an_earlier_release_has_the_outcome_that_it_had() {
     for limit in [vhost_limit("max-disk"), all_limits] {
         let old = serde_json::to_vec(&limit).unwrap();
         assert!(check(&metadata, &limit, &old).is_err());
-        let new = write_change(&limit, None, for_change(&limit, || false)).unwrap();
+        let new = with_revision(&limit, 3);
         assert!(check(&metadata, &limit, &new).is_ok());
     }
 
@@ -100,7 +115,7 @@ fn a_new_key_in_the_log_of_an_earlier_release_has_the_outcome_that_it_had() {
     };
     let old = serde_json::to_vec(&exchange).unwrap();
     assert!(check(&metadata, &exchange, &old).is_err());
-    let new = write_change(&exchange, None, for_change(&exchange, || false)).unwrap();
+    let new = with_revision(&exchange, 3);
     assert!(check(&metadata, &exchange, &new).is_ok());
 
     let accepted = declaration("x-max-consumers", Value::I32(-1));
@@ -120,18 +135,18 @@ fn a_placement_tag_in_a_policy_is_refused_until_all_nodes_know_it() {
             {"name": "p", "pattern": "", "definition": {"member-placement-tag": "az"}}}"#;
     let (policy, mut metadata) = (read_change(json).unwrap(), Metadata::default());
     assert!(check(&metadata, &policy, json).is_err());
-    for upgrade in metadata.due_migrations() {
+    for upgrade in migrations_to_0_5_0() {
         metadata.apply(&upgrade).unwrap();
     }
     assert!(check(&metadata, &policy, json).is_ok());
 }
 
 #[test]
-fn a_prefetch_in_a_policy_is_refused_in_a_log_from_before_the_floor() {
+fn a_prefetch_in_a_policy_is_refused_in_a_log_from_before_0_5_0() {
     let json = br#"{"change": "set_policy", "vhost": "/", "scope": "user", "policy":
             {"name": "p", "pattern": "", "definition": {"max-prefetch": 5}}}"#;
     let (policy, mut metadata) = (read_change(json).unwrap(), Metadata::default());
-    for upgrade in metadata.due_migrations() {
+    for upgrade in migrations_to_0_5_0() {
         assert!(check(&metadata, &policy, json).is_err());
         metadata.apply(&upgrade).unwrap();
     }
@@ -142,23 +157,21 @@ fn a_prefetch_in_a_policy_is_refused_in_a_log_from_before_the_floor() {
 fn a_stream_that_an_earlier_release_refused_is_not_created_in_a_replay() {
     let metadata = Metadata::default();
     let stream = declaration(QUEUE_TYPE, "stream".into());
-    for revision in [None, Some(2), Some(3)] {
-        let old = write_change(&stream, None, revision).unwrap();
+    for revision in [0, 2, 3] {
+        let old = with_revision(&stream, revision);
         assert!(check(&metadata, &stream, &old).is_err(), "{revision:?}");
     }
-    let new = write_change(&stream, None, for_change(&stream, || false)).unwrap();
+    let new = with_revision(&stream, 4);
     assert_eq!(read_change(&new).unwrap(), stream);
     assert!(check(&metadata, &stream, &new).is_ok());
 }
 
 #[test]
-fn a_change_needs_no_revision_once_the_cluster_has_no_node_of_0_5_0() {
+fn a_change_needs_no_revision_from_the_rules_of_0_5_0_on() {
     let stream = declaration(QUEUE_TYPE, "stream".into());
-    assert_eq!(for_change(&stream, || false), Some(4));
-    assert_eq!(for_change(&stream, || true), None);
-    let json = write_change(&stream, None, None).unwrap();
+    let json = write_change(&stream, None).unwrap();
     let mut metadata = Metadata::default();
-    for migration in metadata.due_migrations() {
+    for migration in migrations_to_0_5_0() {
         assert!(check(&metadata, &stream, &json).is_err());
         metadata.apply(&migration).unwrap();
     }

@@ -10,15 +10,6 @@ struct LoggedRevision {
     revision: u32,
 }
 
-/// Returns the revision to log with a change. Nodes of release 0.5.0 ask for it beyond the floor too, so
-/// it is logged until `is_upgraded` says that there is none.
-pub(crate) fn for_change(
-    change: &MetadataChange,
-    is_upgraded: impl FnOnce() -> bool,
-) -> Option<u32> {
-    change.revision_to_log().filter(|_| !is_upgraded())
-}
-
 /// Refuses a change, logged as `json`, that the release which logged it has refused.
 pub(crate) fn check(
     metadata: &Metadata,

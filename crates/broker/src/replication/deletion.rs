@@ -132,13 +132,7 @@ impl Deletions {
 
     /// Makes void what an earlier leader of these queues has decided about their expiry.
     pub(super) fn void_earlier_expiries(&self, queues: &[Arc<Queue>]) {
-        // While this node waits at its start, one of release 0.5.0 may prune queues without a seal.
-        let may_be_pruned = self.local.context().is_starting()
-            && self.local.engine.metadata.read().file_sequence() > 0;
-        if queues
-            .iter()
-            .any(|queue| may_be_pruned || queue.can_expire())
-        {
+        if queues.iter().any(|queue| queue.can_expire()) {
             drop(self.propose_next_round());
         }
     }

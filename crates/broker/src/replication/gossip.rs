@@ -229,12 +229,6 @@ impl Gossip {
                 self.latency.on_probe(host.links(), from, sent_ms);
                 self.clocks.on_probe(host, from, sent_ms);
             }
-            Wire::ClockReport { sent_ms, now_ms } => {
-                if let Some(round_trip_ms) = self.latency.ms_since_probe(sent_ms) {
-                    self.clocks
-                        .on_system_time(host, from, now_ms, round_trip_ms);
-                }
-            }
             Wire::Clocks { sent_ms, readings } => {
                 if let Some(round_trip_ms) = self.latency.ms_since_probe(sent_ms) {
                     self.clocks.on_readings(host, from, readings, round_trip_ms);

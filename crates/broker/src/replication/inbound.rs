@@ -128,7 +128,6 @@ fn is_activity(message: &Wire) -> bool {
         | Wire::LeaseGrant { .. }
         | Wire::LatencyProbe { .. }
         | Wire::LatencyReport { .. }
-        | Wire::ClockReport { .. }
         | Wire::Clocks { .. }
         | Wire::QueueDepth { .. }
         | Wire::StreamReports(_) => false,
@@ -358,7 +357,6 @@ impl Replication {
             | Wire::Evidence { .. }
             | Wire::QueueDepth { .. }
             | Wire::StreamReports(_)
-            | Wire::ClockReport { .. }
             | Wire::Clocks { .. }
             | Wire::LatencyProbe { .. }
             | Wire::LatencyReport { .. } => self.gossip.receive(&*self.local, from, message),

@@ -495,12 +495,7 @@ pub(super) enum Wire {
     },
     /// Whether the sender runs shovels and federation links.
     RunsLinks(bool),
-    /// Like `Clocks`, with only the system time. A node of release 0.5.0 sends it while its metadata
-    /// is below the floor.
-    ClockReport {
-        sent_ms: u64,
-        now_ms: u64,
-    },
+    RetiredClockReport(Retired),
     /// Like `Call`. It is not served once the sender's `Links::clock_ms` has passed `deadline_ms`.
     TimedCall {
         deadline_ms: u64,

@@ -82,7 +82,7 @@ impl Replication {
             .set_started_blank(last_index == Some(0));
         starts::count_start(dir, self.membership.identity());
         self.lease.load_mark();
-        self.membership.adopt_link_encryption();
+        self.membership.adopt_release();
         self.membership.adopt_group_count(&self.local.engine);
         runtime.block_on(async {
             let peers = self.local.cluster_members();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use broker_core::audit::Action;
-use broker_core::metadata::Feature;
 use broker_core::queue::{ChannelId, EntryId};
 use broker_core::refusal::StreamError;
 use broker_core::{Millis, Refusal};
@@ -42,10 +41,6 @@ impl Node {
                 &queue.vhost,
             ));
         }
-        self.engine
-            .metadata
-            .read()
-            .require_feature(Feature::SafeDefaults, "a request to retry messages now")?;
         let (mut retried, mut candidates) = (0, None);
         let outcome = loop {
             let slice = match self.retry_slice(queue).await {

@@ -11,9 +11,7 @@
 //! ```
 //!
 //! There is no TLS handshake, and no binding, if the [`Network`](super::Network) has encrypted the
-//! stream already, or in version 17, which only release 0.5.0 needs. The proofs do not cover the
-//! versions in the hello, so a nonce begins with [`ENCRYPTION_MARK`]. That keeps somebody who edits
-//! the hello from making two nodes that can encrypt agree on version 17.
+//! stream already.
 //!
 //! While the secret is being changed, a node has two. The acceptor answers with the one that the
 //! dialer has used, and a dialer that is refused tries the other. Nothing else depends on the secret.
@@ -36,11 +34,7 @@ const MAGIC: [u8; 4] = *b"SLMQ";
 /// The protocol versions that this release supports. For rolling upgrades, each release must
 /// support the newest version of the previous one: `max` is raised first, and `min` a release
 /// later.
-pub(super) const VERSIONS: Versions = Versions { min: 17, max: 18 };
-/// The first version in which every link is encrypted.
-pub(super) const VERSION_WITH_TLS: u16 = 18;
-/// The start of the nonce of an acceptor that supports [`VERSION_WITH_TLS`].
-const ENCRYPTION_MARK: &[u8] = b"SLMQ/TLS";
+pub(super) const VERSIONS: Versions = Versions { min: 18, max: 19 };
 
 /// A range of protocol versions. Two nodes use the newest one that both support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,9 +68,9 @@ pub(super) struct Offer<'a> {
 }
 
 impl Offer<'_> {
-    /// Returns whether a link of this version has a TLS session of its own, from end to end.
-    pub(super) fn starts_tls(&self, version: u16) -> bool {
-        version >= VERSION_WITH_TLS && !self.is_encrypted
+    /// Returns whether a link has a TLS session of its own, from end to end.
+    pub(super) fn starts_tls(&self) -> bool {
+        !self.is_encrypted
     }
 }
 
@@ -199,9 +193,6 @@ pub(super) async fn dial(
             found: acceptor,
         });
     }
-    if max < VERSION_WITH_TLS && acceptor_nonce.starts_with(ENCRYPTION_MARK) {
-        return Err(LinkError::Damaged);
-    }
     let transcript = Transcript {
         version: offer.versions.agree_with(Versions { min, max })?,
         acceptor,
@@ -228,7 +219,7 @@ async fn answer(
     unsent.extend_from_slice(&version.to_le_bytes());
     unsent.extend_from_slice(&offer.me.0.to_le_bytes());
     unsent.extend_from_slice(&transcript.dialer_nonce);
-    if offer.starts_tls(version) {
+    if offer.starts_tls() {
         stream.write_all(&std::mem::take(&mut unsent)).await?;
         let (encrypted, binding) = tls::connect_anonymous(stream).await?;
         (stream, transcript.binding) = (Box::new(encrypted), Some(binding));
@@ -252,10 +243,7 @@ pub(super) async fn accept(
     offer: Offer<'_>,
 ) -> Result<Agreement, LinkError> {
     let Offer { me, versions, .. } = offer;
-    let mut acceptor_nonce: Nonce = rand::random();
-    if versions.max >= VERSION_WITH_TLS {
-        acceptor_nonce[..ENCRYPTION_MARK.len()].copy_from_slice(ENCRYPTION_MARK);
-    }
+    let acceptor_nonce: Nonce = rand::random();
     let mut hello = Vec::from(MAGIC);
     hello.extend_from_slice(&versions.min.to_le_bytes());
     hello.extend_from_slice(&versions.max.to_le_bytes());
@@ -281,7 +269,7 @@ pub(super) async fn accept(
         binding: None,
     };
     stream.read_exact(&mut transcript.dialer_nonce).await?;
-    if offer.starts_tls(version) {
+    if offer.starts_tls() {
         let (encrypted, binding) = tls::accept_anonymous(stream).await?;
         (stream, transcript.binding) = (Box::new(encrypted), Some(binding));
     }

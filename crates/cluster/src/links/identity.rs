@@ -35,6 +35,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use super::handshake::VERSIONS;
 use super::starts::Starts;
 use crate::group::NodeId;
 
@@ -90,9 +91,9 @@ pub struct StoredIdentity {
     pub cluster_id: Option<UniqueId>,
     /// The directories that this one has linked with while it had no cluster id.
     pub linked: Vec<UniqueId>,
-    /// Whether all nodes can encrypt their links, so that a node which cannot is refused.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub requires_encryption: bool,
+    /// The newest link protocol that all nodes are known to support, or 0. Older ones are refused.
+    #[serde(default)]
+    pub version_min: u16,
 }
 
 impl StoredIdentity {
@@ -102,7 +103,7 @@ impl StoredIdentity {
             directory_id: UniqueId::random(),
             cluster_id: None,
             linked: Vec::new(),
-            requires_encryption: false,
+            version_min: 0,
         }
     }
 
@@ -262,21 +263,21 @@ impl NodeIdentity {
         self.update(|stored| Ok(stored.with_cluster_id(UniqueId::random())))
     }
 
-    /// Refuses nodes that cannot encrypt their links, from now on and after every restart.
+    /// Refuses nodes of the previous release, from now on and after every restart.
     ///
     /// # Errors
     /// It cannot be stored.
-    pub fn require_encryption(&self) -> Result<(), IdentityError> {
+    pub fn refuse_previous_release(&self) -> Result<(), IdentityError> {
         self.update(|stored| {
             Ok(StoredIdentity {
-                requires_encryption: true,
+                version_min: VERSIONS.max,
                 ..stored.clone()
             })
         })
     }
 
-    pub(super) fn requires_encryption(&self) -> bool {
-        self.stored.lock().requires_encryption
+    pub(super) fn version_min(&self) -> u16 {
+        self.stored.lock().version_min
     }
 
     pub(super) fn introduction(&self) -> Introduction {

@@ -15,7 +15,7 @@ use tokio::time::{self, Instant};
 use super::checksum::{frame_prefix, prefix_without_crc};
 use super::chunks::Chunks;
 use super::error::LinkError;
-use super::handshake::{self, Agreement, Offer, Secret, VERSION_WITH_TLS, VERSIONS, Versions};
+use super::handshake::{self, Agreement, Offer, Secret, VERSIONS, Versions};
 use super::identity::NodeIdentity;
 use super::identity_exchange::{self, HandshakeRole};
 use super::network::Network;
@@ -61,22 +61,24 @@ pub(super) struct LinkConfig {
 impl LinkConfig {
     /// Returns what this node brings to a handshake now.
     pub(super) fn offer(&self) -> Offer<'_> {
-        let min = if self.identity.requires_encryption() {
-            VERSION_WITH_TLS
-        } else {
-            VERSIONS.min
-        };
         Offer {
             me: self.me,
             secret: &self.secret,
-            versions: Versions { min, ..VERSIONS },
+            versions: Versions {
+                min: self.version_min(),
+                ..VERSIONS
+            },
             is_encrypted: self.network.is_encrypted(),
         }
     }
 
+    fn version_min(&self) -> u16 {
+        VERSIONS.min.max(self.identity.version_min())
+    }
+
     /// Fails if a link of this version, which was accepted when it came up, is no longer.
     pub(super) fn check_version(&self, version: u16) -> Result<(), LinkError> {
-        if version < VERSION_WITH_TLS && self.identity.requires_encryption() {
+        if version < self.version_min() {
             return Err(LinkError::OlderRelease { version });
         }
         Ok(())

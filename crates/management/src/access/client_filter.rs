@@ -4,18 +4,15 @@ use broker::Broker;
 use broker::admin::ConnectionView;
 use serde::{Deserialize, Serialize};
 
-/// A user name that matches no connection. A login with `PLAIN` cannot carry it.
-const NOBODY: &str = "\0";
-
 /// The default selects all connections. Field names are part of the format between nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClientFilter {
-    /// Selects this name in every back end. A node of release 0.5.0 reads only this field.
+    /// Selects this name in every back end.
     pub(crate) user: Option<String>,
     /// Selects one back end and name, whatever `user` says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<(String, String)>,
-    /// Selects only the connections with this name. A node of release 0.5.0 ignores it.
+    /// Selects only the connections with this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     connection: Option<String>,
 }
@@ -29,16 +26,15 @@ impl ClientFilter {
         }
     }
 
-    /// Selects one user. A node that knows only names selects nothing, unless the name is unambiguous.
-    pub(super) fn of_user(backend: &str, user: &str, is_name_unique: bool) -> Self {
+    /// Selects one user.
+    pub(super) fn of_user(backend: &str, user: &str) -> Self {
         Self {
-            user: Some(if is_name_unique { user } else { NOBODY }.to_owned()),
             owner: Some((backend.to_owned(), user.to_owned())),
-            connection: None,
+            ..Self::default()
         }
     }
 
-    /// Selects one connection. A node that knows only users selects all.
+    /// Selects one connection.
     pub(crate) fn of_connection(name: &str) -> Self {
         Self {
             connection: Some(name.to_owned()),
@@ -95,18 +91,10 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_knows_only_names_never_selects_a_namesake() {
-        let by_name_alone = |filter: &ClientFilter| {
-            let sent = serde_json::to_value(filter).expect("JSON");
-            let read = serde_json::json!({"user": sent["user"]});
-            selected(&serde_json::from_value(read).expect("a filter"))
-        };
-        let shared = ClientFilter::of_user("http", "ann", false);
-        assert_eq!(selected(&shared), [false, true, false]);
-        assert_eq!(by_name_alone(&shared), [false; 3]);
-        let unique = ClientFilter::of_user("http", "bob", true);
-        assert_eq!(by_name_alone(&unique), [false, false, true]);
+    fn a_user_is_told_from_a_namesake_in_another_back_end() {
+        let one = ClientFilter::of_user("http", "ann");
+        assert_eq!(selected(&one), [false, true, false]);
         assert_eq!(selected(&ClientFilter::named("ann")), [true, true, false]);
-        assert_eq!(by_name_alone(&ClientFilter::default()), [true; 3]);
+        assert_eq!(selected(&ClientFilter::default()), [true; 3]);
     }
 }

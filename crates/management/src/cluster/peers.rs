@@ -6,10 +6,12 @@
 //!
 //! Each [`Query`] names the type of its reply, for both sides. A node is *silent* if it is
 //! unreachable, replies too late, or sends something else. [`ask`] then fails, and [`ask_all`]
-//! returns [`Replies`], whose caller chooses between a partial result and an error.
+//! returns [`Replies`], whose caller chooses between a partial result and an error. A query whose
+//! feature is not enabled yet is sent to no node.
 
 mod consumer_filter;
 pub(crate) mod delegation;
+mod needed_feature;
 mod node_action;
 mod problem_filter;
 pub(crate) mod queries;
@@ -21,6 +23,7 @@ use std::time::Duration;
 
 use broker::Broker;
 use broker::admin::{AuditScope, ClusterNodeView};
+use broker_core::Refusal;
 use broker_core::audit::Actor;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -78,6 +81,8 @@ impl PeerRequest {
 pub(crate) struct Replies<R> {
     received: Vec<R>,
     silent: Vec<ClusterNodeView>,
+    /// Why the query was not sent, so that all nodes are silent.
+    refusal: Option<Refusal>,
 }
 
 impl<R> Replies<R> {
@@ -88,12 +93,20 @@ impl<R> Replies<R> {
 
     /// Fails if any node is silent.
     pub(crate) fn require_all(&self) -> Result<()> {
-        require_none(&self.silent_names())
+        self.require_none(&self.silent_names())
     }
 
     /// Fails if a node is silent although it is reachable.
     pub(crate) fn require_reachable(&self) -> Result<()> {
-        require_none(&self.reachable_silent_names())
+        self.require_none(&self.reachable_silent_names())
+    }
+
+    fn require_none(&self, silent: &[String]) -> Result<()> {
+        match &self.refusal {
+            Some(refusal) => Err(refusal.clone().into()),
+            None if silent.is_empty() => Ok(()),
+            None => Err(unavailable(silent)),
+        }
     }
 
     pub(crate) fn silent_names(&self) -> Vec<String> {
@@ -116,9 +129,9 @@ impl<T> Replies<Vec<T>> {
 /// Queries the node with this number.
 ///
 /// # Errors
-/// The node is silent.
+/// The node is silent, or the feature of the query is not enabled.
 pub(crate) async fn ask<Q: Query>(api: &Api, node: u64, query: Q) -> Result<Q::Reply> {
-    let request = encode(query);
+    let request = encode(api.broker(), query)?;
     let reply = send::<Q::Reply>(api.broker(), node, request, Q::TIMEOUT).await;
     reply.ok_or_else(|| unavailable(&[api.node_name(node)]))
 }
@@ -133,7 +146,16 @@ pub(crate) async fn ask_peers<Q: Query>(broker: &Broker, query: Q) -> Replies<Q:
     let this_node = broker.cluster_node();
     let mut nodes = broker.cluster_nodes();
     nodes.retain(|node| Some(node.node) != this_node);
-    let request = encode(query);
+    let request = match encode(broker, query) {
+        Ok(request) => request,
+        Err(refusal) => {
+            return Replies {
+                received: Vec::new(),
+                silent: nodes,
+                refusal: Some(refusal),
+            };
+        }
+    };
     let mut pending = Vec::new();
     for node in &nodes {
         pending.push(send::<Q::Reply>(
@@ -151,21 +173,17 @@ pub(crate) async fn ask_peers<Q: Query>(broker: &Broker, query: Q) -> Replies<Q:
             None => silent.push(node),
         }
     }
-    Replies { received, silent }
+    Replies {
+        received,
+        silent,
+        refusal: None,
+    }
 }
 
 /// Fails unless all other nodes respond. An action that needs all of them checks this first, so
 /// that it does not take effect on only some.
 pub(crate) async fn require_all_responding(api: &Api) -> Result<()> {
     ask_all(api, queries::Node::default()).await.require_all()
-}
-
-fn require_none(silent: &[String]) -> Result<()> {
-    if silent.is_empty() {
-        Ok(())
-    } else {
-        Err(unavailable(silent))
-    }
 }
 
 fn unavailable(silent: &[String]) -> ApiError {
@@ -178,10 +196,13 @@ fn unavailable(silent: &[String]) -> ApiError {
     })
 }
 
-fn encode(query: impl Query) -> Bytes {
+fn encode(broker: &Broker, query: impl Query) -> std::result::Result<Bytes, Refusal> {
     let request: PeerRequest = query.into();
+    if let Some((feature, what)) = request.question.needed_feature() {
+        broker.metadata().require_feature(feature, what)?;
+    }
     // These types always serialize successfully.
-    serde_json::to_vec(&request).unwrap_or_default().into()
+    Ok(serde_json::to_vec(&request).unwrap_or_default().into())
 }
 
 /// Returns `None` if the node is silent.

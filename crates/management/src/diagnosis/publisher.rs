@@ -70,7 +70,6 @@ pub(crate) async fn diagnose(api: &Api, caller: &Caller, name: String) -> Result
     let clients = caller.visible_clients();
     let question = queries::Publishers {
         name: name.clone(),
-        user: clients.user.clone(),
         clients: clients.clone(),
     };
     let replies = peers::ask_all(api, question).await;
@@ -86,7 +85,6 @@ pub(crate) async fn diagnose(api: &Api, caller: &Caller, name: String) -> Result
 pub(super) async fn hold_reasons(api: &Api, client: &str, node: Option<&str>) -> Vec<HoldReason> {
     let question = queries::Publishers {
         name: client.to_owned(),
-        user: None,
         clients: ClientFilter::default(),
     };
     let mut others = api.broker().cluster_nodes().into_iter();

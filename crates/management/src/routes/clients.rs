@@ -497,8 +497,6 @@ async fn channels_of_connection(
                 query: query.clone(),
             };
             remote_rows = peers::ask(&api, node, question).await?;
-            // A node of release 0.5.0 sends all of its channels.
-            remote_rows.retain(|rendered| rendered["connection_details"]["name"] == name);
         }
     }
     channels_response(

@@ -96,7 +96,7 @@ async fn forget(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Previews forgetting a node. It is no option of that route, which a node of 0.5.0 would ignore.
+/// Previews forgetting a node.
 async fn plan_forget(
     Path(node): Path<String>,
     State(api): State<Api>,

@@ -293,10 +293,7 @@ pub(super) fn listeners(api: &Api) -> Vec<Listener> {
         ip_address: listener.address.ip().to_string(),
         port: listener.address.port(),
         socket_opts: json!({"nodelay": true}),
-        tls: match listener.protocol {
-            "clustering" => api.broker().has_encrypted_links(),
-            protocol => matches!(protocol, "amqp/ssl" | "https"),
-        },
+        tls: matches!(listener.protocol, "amqp/ssl" | "https" | "clustering"),
     };
     api.listeners().iter().map(rendered).collect()
 }

@@ -117,10 +117,6 @@ pub(super) fn use_counts_of_leader(rendered: &mut Queue, reports: &[QueueReport]
         message_bytes_details: own.message_bytes_details,
         message_stats: own.message_stats,
         idle_since: own.idle_since,
-        // A leader of release 0.5.0 does not report it.
-        messages_outstanding: own
-            .messages_outstanding
-            .map(|_| of_leader.messages_ready + of_leader.messages_unacknowledged),
         ..of_leader.clone()
     };
     // The report omits the fields that are `null` in the detailed form.

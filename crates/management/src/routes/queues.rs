@@ -542,11 +542,11 @@ async fn pause(
     if record.kind == QueueKind::Stream {
         return Err(Refusal::stream(StreamError::Action, &record.name, &record.vhost).into());
     }
-    let until_ms = end_time(&body)?;
-    let change = api
-        .broker()
-        .metadata()
-        .change_to_pause(record.id, until_ms)?;
+    let change = MetadataChange::SetQueuePaused {
+        queue: record.id,
+        paused: true,
+        until_ms: end_time(&body)?,
+    };
     api.apply_to_queue(record.id, change).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -174,11 +174,8 @@ fn handle_blocking(
         PeerQuery::Memory => reply::<queries::Memory>([breakdown(api)]),
         PeerQuery::MemoryTree => reply::<queries::MemoryTree>([memory_tree(api)]),
         PeerQuery::Disk(queues) => reply::<queries::Disk>([routes::disk::local_disk(api, queues)]),
-        PeerQuery::Publishers { name, user } => {
-            // Release 0.5.0 names the user only in the question.
-            let mut clients = clients.clone();
-            clients.user = user;
-            reply::<queries::Publishers>([publisher::local_matches(api, &name, &clients)])
+        PeerQuery::Publishers { name } => {
+            reply::<queries::Publishers>([publisher::local_matches(api, &name, clients)])
         }
         PeerQuery::Scrub { start } => {
             reply::<queries::Scrub>([routes::scrub::run_local(api, start)])

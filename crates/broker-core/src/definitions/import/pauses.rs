@@ -5,7 +5,7 @@
 
 use super::ImportPlanner;
 use crate::definitions::{Definitions, ParameterDefinition};
-use crate::metadata::{Feature, MetadataChange};
+use crate::metadata::MetadataChange;
 use crate::names::VhostName;
 use crate::refusal::Result;
 
@@ -21,22 +21,13 @@ pub(super) struct LinkPause {
 }
 
 impl ImportPlanner<'_> {
-    pub(super) fn link_pause(
-        &self,
-        vhost: &VhostName,
-        link: &ParameterDefinition,
-    ) -> Result<LinkPause> {
+    pub(super) fn link_pause(&self, vhost: &VhostName, link: &ParameterDefinition) -> LinkPause {
         let paused = link.paused.or(link.pause_cause.map(|_| true));
         let Some(paused) = paused.filter(|_| self.is_of_administrator()) else {
-            return Ok(LinkPause::default());
+            return LinkPause::default();
         };
         let cause = link.pause_cause.filter(|_| paused);
         let stored = self.metadata.parameter(&link.component, vhost, &link.name);
-        if paused && stored.is_none() {
-            let what = format!("the new, paused {} '{}'", link.component, link.name);
-            self.metadata
-                .require_feature(Feature::SafeDefaults, &what)?;
-        }
         let current = stored.map(|stored| (stored.paused, stored.pause_cause));
         let differs = current.unwrap_or_default() != (paused, cause);
         let change = differs.then(|| MetadataChange::SetParameterPaused {
@@ -51,11 +42,11 @@ impl ImportPlanner<'_> {
         } else {
             (None, change)
         };
-        Ok(LinkPause {
+        LinkPause {
             before,
-            is_set_paused: paused && self.metadata.has_feature(Feature::SafeDefaults),
+            is_set_paused: paused,
             after,
-        })
+        }
     }
 
     /// Pauses and resumes queues, also those that exist. Call it before their bindings and links are set.
@@ -73,9 +64,6 @@ impl ImportPlanner<'_> {
             if before.unwrap_or_default() == (paused, until_ms) {
                 continue;
             }
-            let what = format!("an imported pause of queue '{}'", queue.name);
-            self.metadata
-                .require_feature(Feature::SafeDefaults, &what)?;
             self.changes.push(MetadataChange::SetNamedQueuePaused {
                 vhost,
                 queue: queue.name.clone(),

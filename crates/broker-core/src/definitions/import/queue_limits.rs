@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 
 use super::ImportPlanner;
 use crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
-use crate::metadata::{Feature, MAX_QUEUES, MetadataChange};
+use crate::metadata::{MAX_QUEUES, MetadataChange};
 
 impl ImportPlanner<'_> {
     /// Exempts each new queue from the limit of its user, and from that of its vhost if the definitions
     /// set it themselves. A limit that only the broker has still refuses the import, as in RabbitMQ.
     pub(super) fn admit_excess_queues(&mut self) {
-        if !self.is_of_administrator() || !self.metadata.has_feature(Feature::SafeDefaults) {
+        if !self.is_of_administrator() {
             return;
         }
         // Limits precede queues in the plan.

@@ -84,7 +84,11 @@ fn full_broker() -> Metadata {
     }
     for (queue, until_ms) in [("a", Some(END_MS)), (DEFAULT_DEAD_LETTER_QUEUE, None)] {
         let id = metadata.vhost(&vhost()).unwrap().queue(queue).unwrap().id;
-        let pause = metadata.change_to_pause(id, until_ms).unwrap();
+        let pause = MetadataChange::SetQueuePaused {
+            queue: id,
+            paused: true,
+            until_ms,
+        };
         metadata.apply(&pause).unwrap();
     }
     for change in [
@@ -325,16 +329,5 @@ fn a_policy_and_a_pause_that_have_ended_are_skipped() {
             r#"policy "override" in vhost "v": its end time has passed"#,
             r#"queue pause "a" in vhost "v": its end time has passed"#,
         ]
-    );
-}
-
-#[test]
-fn a_new_paused_link_is_refused_until_the_upgrade_is_finished() {
-    let paused = json!({"vhosts": [{"name": "v"}], "parameters": [
-        {"vhost": "v", "component": "shovel", "name": "s", "value": {}, "sluicemq_paused": true}]});
-    let plan = definitions(paused).plan_import(&Metadata::default());
-    assert!(
-        matches!(plan, Err(Refusal::UpgradeUnfinished { .. })),
-        "{plan:?}"
     );
 }

@@ -225,21 +225,3 @@ fn a_renamed_vhost_is_reported_to_its_own_file_only() {
         assert_eq!(queues(&found.after), ["q"]);
     }
 }
-
-#[test]
-fn a_node_of_the_previous_release_gets_no_name_and_no_record() {
-    let mut metadata = Metadata::default();
-    for change in metadata.due_migrations() {
-        metadata.apply(&change).unwrap();
-    }
-    let state = in_file("a.yaml", with_queues(&["q"], &[]));
-    for owner in OWNERS {
-        let change = state.plan(&metadata, owner, hash).unwrap().change;
-        assert!(matches!(change, Some(MetadataChange::ApplyFiles(files)) if files.set.is_none()));
-        assert!(
-            named("a", state.clone())
-                .plan(&metadata, owner, hash)
-                .is_err()
-        );
-    }
-}

@@ -13,7 +13,7 @@ use crate::ids::QueueId;
 use crate::internal_purpose::INTERNAL_PURPOSE;
 use crate::metadata::exchange::RESERVED_PREFIX;
 use crate::metadata::queue_checks::with_type;
-use crate::metadata::{EARLIER_ARGUMENTS_MAX, Feature, Metadata, QueueRecord};
+use crate::metadata::{EARLIER_ARGUMENTS_MAX, Metadata, QueueRecord};
 use crate::names::{QueueName, VhostName};
 use crate::refusal::{Refusal, Result};
 use crate::settings::{QueueKind, QueueSettings};
@@ -25,9 +25,9 @@ impl Metadata {
     /// Checks that a queue can be converted to a quorum queue.
     ///
     /// # Errors
-    /// `Conversion` with the reason, `UpgradeUnfinished`, `QueueNotFound` and `VhostNotFound`.
+    /// `Conversion` with the reason, `QueueNotFound` and `VhostNotFound`.
     pub fn check_conversion(&self, vhost: &VhostName, queue: &QueueName) -> Result<()> {
-        self.require_feature(Feature::SafeDefaults, "the conversion of a queue")?;
+        self.check_can_convert()?;
         match self.vhost(vhost)?.queue(queue.as_str()) {
             Some(record) => self.check_convertible(record),
             None => Err(Refusal::QueueNotFound {

@@ -108,25 +108,9 @@ fn sets_disk_limit(change: &MetadataChange) -> bool {
     }
 }
 
-impl MetadataChange {
-    /// Returns the revision without which a node of release 0.5.0 refuses this change, if there is one.
-    pub fn revision_to_log(&self) -> Option<u32> {
-        if new_key(self).is_some() {
-            return Some(REVISION_WITH_NEW_KEYS);
-        }
-        if declares_stream(self) {
-            return Some(REVISION_WITH_STREAMS);
-        }
-        let Self::DeclareQueue(wanted) = self else {
-            return None;
-        };
-        refused_by_first_release(&wanted.arguments).map(|_| REVISION)
-    }
-}
-
 impl Metadata {
     /// Refuses a logged change that the release which logged it has refused. `revision` returns the
-    /// one that it was logged with, or 0. From the floor on, every change passes.
+    /// one that it was logged with, or 0. From the rules of 0.5.0 on, every change passes.
     ///
     /// # Errors
     /// `UpgradeUnfinished`, or what `apply` would refuse anyway.
@@ -135,7 +119,7 @@ impl Metadata {
         change: &MetadataChange,
         revision: impl Fn() -> u32,
     ) -> Result<(), Refusal> {
-        if self.has_reached_floor() {
+        if self.has_rules_of_0_5_0() {
             return Ok(());
         }
         judge(self, change, &revision)

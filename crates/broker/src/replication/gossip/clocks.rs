@@ -62,8 +62,7 @@ struct MonitorState {
 
 struct Peer {
     system: Reading,
-    /// `None` if the peer has not told it.
-    time: Option<Reading>,
+    time: Reading,
     is_established: bool,
     received_at: Instant,
 }
@@ -131,17 +130,6 @@ impl ClockMonitor {
         send_urgent(host.links(), from, &Wire::Clocks { sent_ms, readings });
     }
 
-    /// Handles a `Wire::ClockReport`, which tells only the system time.
-    pub(super) fn on_system_time(
-        &self,
-        host: &impl Host,
-        from: NodeId,
-        system_ms: u64,
-        round_trip_ms: u64,
-    ) {
-        self.record(host, from, round_trip_ms, (system_ms, None, false));
-    }
-
     pub(super) fn on_readings(
         &self,
         host: &impl Host,
@@ -154,26 +142,11 @@ impl ClockMonitor {
             time_ms,
             is_established,
         } = readings;
-        self.record(
-            host,
-            from,
-            round_trip_ms,
-            (system_ms, Some(time_ms), is_established),
-        );
-    }
-
-    fn record(
-        &self,
-        host: &impl Host,
-        from: NodeId,
-        round_trip_ms: u64,
-        (system_ms, time_ms, is_established): (u64, Option<u64>, bool),
-    ) {
         // The broker time is read under the lock, so that no step comes in between.
         let mut state = self.0.lock();
         let read = |ms| to_reading(ms, round_trip_ms, clock::now().0);
-        if let Some(system) = read(system_ms) {
-            let (time, received_at) = (time_ms.and_then(read), Instant::now());
+        if let (Some(system), Some(time)) = (read(system_ms), read(time_ms)) {
+            let received_at = Instant::now();
             state.peers.insert(
                 from,
                 Peer {
@@ -246,7 +219,7 @@ impl MonitorState {
     /// Returns the step that the broker time must make now, and moves the readings by it.
     fn take_step(&mut self, now: Instant) -> i64 {
         let established = self.peers.values().filter(|peer| peer.is_established);
-        let mut established = Vec::from_iter(established.filter_map(|peer| peer.time));
+        let mut established = Vec::from_iter(established.map(|peer| peer.time));
         let step_ms = if self.is_established {
             established.push(OWN_TIME);
             match judge(OWN_TIME, &established, self.nodes) {
@@ -262,7 +235,7 @@ impl MonitorState {
         };
         self.system_ahead_ms = self.system_ahead_ms.saturating_sub(step_ms);
         for peer in self.peers.values_mut() {
-            for reading in peer.time.iter_mut().chain([&mut peer.system]) {
+            for reading in [&mut peer.time, &mut peer.system] {
                 reading.offset_ms = reading.offset_ms.saturating_sub(step_ms);
             }
         }
@@ -271,12 +244,7 @@ impl MonitorState {
 
     /// Returns the time with which a cluster goes on whose nodes are all starting.
     fn choose_first_time(&self, now: Instant) -> Option<Reading> {
-        let all = Vec::from_iter(
-            self.peers
-                .values()
-                .filter_map(|peer| peer.time)
-                .chain([OWN_TIME]),
-        );
+        let all = Vec::from_iter(self.peers.values().map(|peer| peer.time).chain([OWN_TIME]));
         let is_agreed =
             all.len() > self.nodes / 2 && all.iter().all(|time| time.agrees_with(OWN_TIME));
         let has_waited = now >= self.waiting_since? + DISAGREEMENT_WAIT;
@@ -298,7 +266,7 @@ mod tests {
                 offset_ms,
                 error_ms: 1,
             };
-            let (time, received_at) = (Some(system), Instant::now());
+            let (time, received_at) = (system, Instant::now());
             (
                 NodeId(node),
                 Peer {

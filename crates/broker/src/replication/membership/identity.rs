@@ -93,17 +93,17 @@ impl Membership {
         }
     }
 
-    /// Stores in the data directory that the cluster has finished its upgrade to encrypted links, because
+    /// Stores in the data directory that the cluster has finished its upgrade to this release, because
     /// a starting node links before it has applied the log.
-    pub(in crate::replication) fn adopt_link_encryption(&self) {
-        let is_required = self
+    pub(in crate::replication) fn adopt_release(&self) {
+        let is_upgraded = self
             .local
             .engine
             .metadata
             .read()
-            .has_feature(Feature::SafeDefaults);
-        if is_required && let Err(error) = self.identity().require_encryption() {
-            tracing::warn!(%error, "failed to store that links must be encrypted; retrying");
+            .has_feature(Feature::ExactRules);
+        if is_upgraded && let Err(error) = self.identity().refuse_previous_release() {
+            tracing::warn!(%error, "failed to store that the upgrade is finished; retrying");
         }
     }
 

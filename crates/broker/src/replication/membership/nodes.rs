@@ -314,7 +314,7 @@ impl Membership {
             self.local.context().is_starting(),
         );
         self.adopt_cluster_id();
-        self.adopt_link_encryption();
+        self.adopt_release();
         // The first part of a log can name this node, and none of those that must send the rest.
         let is_catching_up = !status.votes && self.local.context().is_starting();
         let is_member = status.members.contains(&self.local.me())

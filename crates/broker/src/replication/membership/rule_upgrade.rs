@@ -1,8 +1,8 @@
-//! Switches a cluster to the current metadata rules: to the *floor*, the rules of release 0.5.0, before
+//! Switches a cluster to the current metadata rules: to the *floor*, the rules of release 0.6.0, before
 //! a node serves, and to the feature of this release in the background.
 //!
 //! Every node that can link with this one knows the floor. But one that has not linked may run an older
-//! release, and still receive the log from a node of 0.5.0. It would skip the changes that it cannot
+//! release, and still receive the log from a node of 0.6.0. It would skip the changes that it cannot
 //! read, and so give later queues other ids. A majority is therefore enough only if no such pair of
 //! nodes can exist.
 
@@ -16,15 +16,15 @@ use super::Membership;
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(crate) enum UpgradeObstacle {
     #[error(
-        "the cluster has not finished its upgrade to 0.5.0, because node {} has not linked and may \
-         run an older release. Start it on 0.5.0 or later, or forget it, or upgrade node {} to this \
+        "the cluster has not finished its upgrade to 0.6.0, because node {} has not linked and may \
+         run an older release. Start it on 0.6.0 or later, or forget it, or upgrade node {} to this \
          release too",
         unlinked.0,
         previous.0
     )]
     ThreeReleases { unlinked: NodeId, previous: NodeId },
     #[error(
-        "the cluster has not finished its upgrade to 0.5.0, because nodes {} and {} have not linked \
+        "the cluster has not finished its upgrade to 0.6.0, because nodes {} and {} have not linked \
          and may run two earlier releases. Start one of them on this release, with an empty data \
          directory if its own is lost",
         first.0,
@@ -35,7 +35,7 @@ pub(crate) enum UpgradeObstacle {
     Refused(#[from] Refusal),
 }
 
-/// Checks that no node of 0.5.0 can pass the log to an older one. `previous` is a linked node of 0.5.0.
+/// Checks that no node of 0.6.0 can pass the log to an older one. `previous` is a linked node of 0.6.0.
 /// Without `has_shared_data`, the unlinked nodes have nothing of this cluster to misplace.
 fn check_releases(
     unlinked: &[NodeId],
@@ -88,11 +88,11 @@ impl Membership {
     }
 
     /// Proposes the feature of this release if it is still due, this node has linked with all others,
-    /// and none of them runs release 0.5.0. The cluster must have reached the floor.
+    /// and none of them runs release 0.6.0. The cluster must have reached the floor.
     pub(crate) async fn enable_features(&self) {
         let due = {
             let metadata = self.local.engine.metadata.read();
-            metadata.change_to_enable(Feature::SafeDefaults)
+            metadata.change_to_enable(Feature::ExactRules)
         };
         if let Some(change) = due
             && self.local.has_linked_with_all()
@@ -103,7 +103,7 @@ impl Membership {
         }
     }
 
-    /// Returns a node that ran release 0.5.0 when it last linked with this one.
+    /// Returns a node that ran release 0.6.0 when it last linked with this one.
     fn node_of_previous_release(&self) -> Option<NodeId> {
         let mut others = self.local.other_nodes().into_iter();
         others.find(|node| self.local.links.runs_previous_release(*node))
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_is_enough_unless_a_node_of_0_5_0_could_reach_an_older_one() {
+    fn a_majority_is_enough_unless_a_node_of_0_6_0_could_reach_an_older_one() {
         let (two, four, five) = (NodeId(2), NodeId(4), NodeId(5));
         for has_shared_data in [false, true] {
             assert_eq!(check_releases(&[], None, has_shared_data), Ok(()));

@@ -1,6 +1,4 @@
 //! Passes a consumer's retry time, and an operator's request to retry now, to the queue's leader.
-//!
-//! Release 0.5.0 knows neither, so their callers wait for `Feature::SafeDefaults`.
 
 use std::sync::Arc;
 

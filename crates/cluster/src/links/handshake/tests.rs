@@ -7,7 +7,8 @@ use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use super::*;
 
 const RELEASE_0_5_0: Versions = Versions { min: 16, max: 17 };
-const UPGRADED: Versions = Versions { min: 18, max: 18 };
+const RELEASE_0_6_0: Versions = Versions { min: 17, max: 18 };
+const UPGRADED: Versions = Versions { min: 19, max: 19 };
 const HELLO_BYTES: usize = 48;
 const ANSWER_BYTES: usize = 46;
 const TEXT: &[u8] = b"a text between two nodes";
@@ -72,20 +73,20 @@ async fn meet(dialer: Offer<'_>, acceptor: Offer<'_>) -> (Outcome, Outcome, bool
 }
 
 #[tokio::test]
-async fn a_link_is_plain_only_with_release_0_5_0() {
+async fn every_link_is_encrypted() {
     let secret = Secret::new("s");
     for (dialer, acceptor, version) in [
-        (VERSIONS, VERSIONS, 18),
-        (VERSIONS, UPGRADED, 18),
-        (UPGRADED, VERSIONS, 18),
-        (VERSIONS, RELEASE_0_5_0, 17),
-        (RELEASE_0_5_0, VERSIONS, 17),
+        (VERSIONS, VERSIONS, 19),
+        (VERSIONS, UPGRADED, 19),
+        (UPGRADED, VERSIONS, 19),
+        (VERSIONS, RELEASE_0_6_0, 18),
+        (RELEASE_0_6_0, VERSIONS, 18),
     ] {
         let (dialed, accepted, is_readable) =
             meet(offer(1, &secret, dialer), offer(2, &secret, acceptor)).await;
         assert_eq!(dialed.unwrap(), (2, version));
         assert_eq!(accepted.unwrap(), (1, version));
-        assert_eq!(is_readable, version == 17);
+        assert!(!is_readable);
     }
 }
 
@@ -98,7 +99,7 @@ async fn a_stream_that_the_network_encrypts_is_not_encrypted_twice() {
     });
     assert_matches!(
         meet(dialer, acceptor).await,
-        (Ok((2, 18)), Ok((1, 18)), true)
+        (Ok((2, 19)), Ok((1, 19)), true)
     );
 }
 
@@ -107,8 +108,8 @@ async fn nodes_without_a_common_version_are_refused() {
     let secret = Secret::new("s");
     for (old, new) in [
         (Versions { min: 1, max: 9 }, VERSIONS),
-        (Versions { min: 15, max: 16 }, VERSIONS),
-        (RELEASE_0_5_0, UPGRADED),
+        (RELEASE_0_5_0, VERSIONS),
+        (RELEASE_0_6_0, UPGRADED),
     ] {
         let (dialed, ..) = meet(offer(1, &secret, new), offer(2, &secret, old)).await;
         assert_matches!(dialed, Err(LinkError::OlderRelease { version }) if version == old.max);
@@ -121,16 +122,15 @@ async fn nodes_without_a_common_version_are_refused() {
 #[tokio::test]
 async fn an_edited_hello_does_not_make_a_link_plain() {
     let secret = Secret::new("s");
-    for (dialer, acceptor, removes_mark) in [
-        (VERSIONS, VERSIONS, false),
-        (VERSIONS, VERSIONS, true),
-        (RELEASE_0_5_0, UPGRADED, true),
+    for (dialer, acceptor) in [
+        (VERSIONS, VERSIONS),
+        (VERSIONS, RELEASE_0_6_0),
+        (RELEASE_0_6_0, VERSIONS),
     ] {
         let editing = async |mut near: DuplexStream, mut far: DuplexStream| {
             let mut hello = [0; HELLO_BYTES];
             far.read_exact(&mut hello).await.unwrap();
             hello[4..8].copy_from_slice(&[16, 0, 17, 0]);
-            hello[16] ^= u8::from(removes_mark);
             near.write_all(&hello).await.unwrap();
             let _ = copy_bidirectional(&mut near, &mut far).await;
         };
@@ -165,7 +165,7 @@ async fn a_proof_is_not_valid_in_another_tls_session() {
 #[tokio::test]
 async fn a_node_with_another_secret_is_refused_on_both_sides() {
     let (ours, theirs) = (Secret::new("s"), Secret::new("t"));
-    for versions in [VERSIONS, RELEASE_0_5_0] {
+    for versions in [VERSIONS, RELEASE_0_6_0] {
         assert_matches!(
             meet(offer(1, &ours, VERSIONS), offer(2, &theirs, versions)).await,
             (Err(LinkError::Closed), Err(LinkError::Secret), false)

@@ -96,7 +96,7 @@ async fn serve(
         .unwrap_or(Err(LinkError::TimedOut))?;
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     let mut pieces = Pieces::default();
-    let has_crc = !config.offer().starts_tls(version);
+    let has_crc = !config.offer().starts_tls();
     let mut frames = Vec::new();
     let mut incoming = None;
     let mut echoed = Instant::now();

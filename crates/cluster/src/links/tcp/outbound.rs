@@ -95,7 +95,7 @@ async fn write_link(
     }
     let (mut read, mut write) = tokio::io::split(path.into_stream());
     let version = peer.version();
-    let has_crc = !version.is_some_and(|version| config.offer().starts_tls(version));
+    let has_crc = !config.offer().starts_tls();
     let echo = async {
         let mut byte = [0; 1];
         let mut is_ignored = false;

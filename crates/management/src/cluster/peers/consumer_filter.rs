@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 use crate::state::Api;
 
 /// The default selects all consumers. Field names are part of the format between nodes.
-///
-/// A node of release 0.5.0 reads only `vhost` and `queue`, and may therefore report more.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ConsumerFilter {
     /// `None` selects all vhosts.
@@ -96,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_of_release_0_5_0_is_read_and_written_unchanged() {
+    fn a_filter_of_release_0_6_0_is_read_and_written_unchanged() {
         let sent = r#"{"vhost":"shop","queue":null}"#;
         let read: ConsumerFilter = serde_json::from_str(sent).expect("a filter");
         for filter in [read, ConsumerFilter::of_vhost("shop")] {

@@ -2,7 +2,8 @@
 //!
 //! A row makes a struct for the asking node, and a variant of [`PeerQuery`] for the handler. Names and
 //! brackets are part of the format between nodes. The fields in square brackets travel in [`PeerRequest`].
-//! A reply whose type belongs to a higher module is declared there.
+//! A reply whose type belongs to a higher module is declared there. `needed_feature` keeps an addition from the
+//! previous release.
 
 use std::time::Duration;
 
@@ -107,9 +108,8 @@ queries! {
     Close { name: String, reason: String } => [(); 0];
     /// Asks for the node's part of the overview, with the clients of one user or of all.
     Summary as "ClientTotals" [clients: ClientFilter] => [NodeSummary; 1];
-    /// Asks for a node's channels that match a name, of one user or of all. Release 0.5.0 reads `user`
-    /// in place of `clients`.
-    Publishers { name: String, user: Option<String> } [clients: ClientFilter];
+    /// Asks for a node's channels that match a name, of one user or of all.
+    Publishers { name: String } [clients: ClientFilter];
     /// Asks what a node knows about the consumers of the selected queues.
     Consumers (filter: ConsumerFilter);
     /// Asks what a node has counted of the selected objects.
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_replies_of_release_0_5_0_are_understood() {
+    fn the_replies_of_release_0_6_0_are_understood() {
         assert!(decodes::<Close>("[]"));
         assert!(decodes::<RunAction>("[true]"));
         assert!(decodes::<Forward>(r#"[200, "{}"]"#));
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_are_sent_as_release_0_5_0_sends_them() {
+    fn questions_are_sent_as_release_0_6_0_sends_them() {
         fn sent(query: impl Query) -> String {
             serde_json::to_string(&query.into().question).expect("JSON")
         }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_its_user_where_release_0_5_0_has_it() {
+    fn a_request_has_its_user_where_release_0_6_0_has_it() {
         let clients = ClientFilter::named("ann");
         let sent = serde_json::to_value(PeerRequest::from(Summary { clients })).expect("JSON");
         assert_eq!(sent["user"], "ann");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_one_connection_asks_release_0_5_0_for_all_channels() {
+    fn a_request_names_its_connection_beside_the_question() {
         let request = PeerRequest::from(Channels {
             clients: ClientFilter::of_connection("c"),
             query: ListQuery::default(),
@@ -221,6 +221,13 @@ mod tests {
         let read: PeerRequest = serde_json::from_str(&sent.to_string()).expect("a request");
         let clients = serde_json::to_value(read.clients).expect("JSON");
         assert_eq!(clients["connection"], "c");
+    }
+
+    #[test]
+    fn the_user_that_release_0_6_0_repeats_in_a_question_is_ignored() {
+        let sent = r#"{"Publishers": {"name": "c", "user": "ann"}}"#;
+        let read = serde_json::from_str(sent).expect("a question");
+        assert!(matches!(read, PeerQuery::Publishers { name } if name == "c"));
     }
 
     #[test]

@@ -30,14 +30,12 @@ pub(crate) struct QueueOperation {
     pub(crate) vhost: String,
     pub(crate) queue: String,
     pub(crate) work: QueueOperationKind,
-    /// The address that a move was asked to use. A node of 0.5.0 refuses it inside the batch.
+    /// The address that a move was asked to use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<MovedAddress>,
     /// The losses that a move may cause.
-    #[serde(default)]
     pub(crate) consent: Consent,
     /// The result of the earlier batches of a move.
-    #[serde(default)]
     pub(crate) tally: Tally,
 }
 

@@ -226,15 +226,6 @@ pub(super) fn check(filter: &MessageSelector) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether the filter has a condition that a node of 0.5.0 does not know.
-pub(super) fn needs_upgrade(filter: &MessageSelector) -> bool {
-    filter.priority.is_some()
-        || filter.message_type.is_some()
-        || filter.routing_key.is_some()
-        || filter.exact_application_reason.is_some()
-        || filter.state.is_some()
-}
-
 /// Returns whether the filter has no conditions.
 pub(super) fn matches_everything(filter: &MessageSelector) -> bool {
     *filter == MessageSelector::default()
@@ -324,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_conditions_that_0_5_0_does_not_know_need_the_upgrade() {
+    fn priority_type_key_state_and_exact_reason_must_be_equal() {
         for (condition, is_met) in [
             (json!({"priority": 5}), true),
             (json!({"priority": 0}), false),
@@ -339,10 +330,8 @@ mod tests {
             (json!({"exact_application_reason": ""}), false),
         ] {
             let filter: MessageSelector = serde_json::from_value(condition.clone()).expect("valid");
-            assert!(needs_upgrade(&filter), "{condition}");
             assert_eq!(passes(filter), is_met, "{condition}");
         }
-        assert!(!needs_upgrade(&MessageSelector::default()));
     }
 
     #[test]

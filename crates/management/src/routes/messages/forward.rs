@@ -8,7 +8,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use broker::admin::MessageStateFilter;
 use broker_core::Refusal;
-use broker_core::metadata::{Feature, QueueRecord};
+use broker_core::metadata::QueueRecord;
 use broker_core::permission::Operation;
 use broker_core::refusal::StreamError;
 use broker_core::settings::QueueKind;
@@ -50,7 +50,7 @@ pub(super) async fn run_on(
     api: Api,
     query: ListQuery,
 ) -> Result<Response> {
-    check_filter(&operation.work, &api, &query)?;
+    check_filter(&operation.work, &query)?;
     let Some(node) = node else {
         return run_locally(operation, api, query).await;
     };
@@ -63,36 +63,17 @@ pub(super) async fn run_on(
     Ok((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
-/// Refuses an invalid filter, and what a leader that still runs 0.5.0 would ignore or fail to read.
-fn check_filter(work: &QueueOperationKind, api: &Api, query: &ListQuery) -> Result<()> {
-    let mut from_query;
-    let (selector, has_cursor) = match work {
+/// Refuses an invalid filter.
+fn check_filter(work: &QueueOperationKind, query: &ListQuery) -> Result<()> {
+    match work {
         QueueOperationKind::Peek | QueueOperationKind::Unacked => {
-            from_query = filter::filter_from_query(query)?;
-            filter::check(&from_query)?;
-            // In a query, 0.5.0 knows the state too.
-            from_query.state = None;
-            (&from_query, false)
+            filter::check(&filter::filter_from_query(query)?)
         }
         QueueOperationKind::Move(request)
         | QueueOperationKind::Discard(request)
-        | QueueOperationKind::DiscardDelayed(request) => {
-            filter::check(&request.filter)?;
-            (&request.filter, request.cursor.is_some())
-        }
-        QueueOperationKind::Deaths | QueueOperationKind::Groups => return Ok(()),
-    };
-    let what = if filter::needs_upgrade(selector) {
-        "a filter by priority, type, routing key, state or exact reason"
-    } else if has_cursor {
-        "the cursor of a redrive"
-    } else {
-        return Ok(());
-    };
-    if api.broker().metadata().has_feature(Feature::SafeDefaults) {
-        return Ok(());
+        | QueueOperationKind::DiscardDelayed(request) => filter::check(&request.filter),
+        QueueOperationKind::Deaths | QueueOperationKind::Groups => Ok(()),
     }
-    Err(Refusal::UpgradeUnfinished { what: what.into() }.into())
 }
 
 /// Runs an operation that a peer forwarded. Returns the HTTP status and the body, or `None` if the

@@ -18,7 +18,7 @@ use axum::response::Response;
 use broker::admin::{AuditScope, MessageState, QueuedMessage};
 use broker_core::audit::Action;
 use broker_core::consequences::Consent;
-use broker_core::metadata::{Feature, QueueId, QueueRecord};
+use broker_core::metadata::{QueueId, QueueRecord};
 use broker_core::moves::{self, Arrival, Batch, Origin, Tally, Visit, Walk};
 use broker_core::{QueueName, VhostName};
 use management_api::{MoveBatch, MoveReport, MoveSample, MoveTarget, MovedAddress};
@@ -102,11 +102,8 @@ async fn redrive(
 ) -> Result<Response> {
     let mut request = parse_request(&flags, body)?;
     let is_first_batch = request.after.is_none() && request.cursor.is_none();
-    // Messages of one priority need one pass, and a leader that runs 0.5.0 can make no other.
-    if is_first_batch
-        && request.filter.priority.is_none()
-        && api.broker().metadata().has_feature(Feature::SafeDefaults)
-    {
+    // Messages of one priority need one pass.
+    if is_first_batch && request.filter.priority.is_none() {
         request.cursor = Walk::by_priority().cursor();
     }
     run_on_leader(caller, path, api, flags.consent, request).await

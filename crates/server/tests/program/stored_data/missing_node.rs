@@ -19,9 +19,9 @@ fn assert_confirms(address: SocketAddr, text: &str) {
     until(look, |found| found.last().is_some_and(|last| last == text));
 }
 
-/// Sets a policy that needs the rules of release 0.5.0, and returns the status of the answer.
+/// Sets a policy that needs the rules of release 0.6.0, and returns the status of the answer.
 fn set_policy(address: SocketAddr) -> u16 {
-    let policy = json!({"pattern": "^floor$", "definition": {"max-prefetch": 5}});
+    let policy = json!({"pattern": "^floor$", "definition": {"max-wait": 5}});
     http_as(ALICE, address, "PUT", POLICY, &policy.to_string()).0
 }
 
@@ -48,7 +48,7 @@ pub(super) fn open_without_node_3(root: &Path, links: [&str; 3], assert_contents
     let mut third = start(links, root, 3);
     let address = third.listens("management");
     let policy = request(address, "GET", POLICY, "");
-    assert_eq!(policy["definition"]["max-prefetch"], 5);
+    assert_eq!(policy["definition"]["max-wait"], 5);
     stop(vec![second]);
     assert_confirms(address, "without node 2");
     assert_eq!(get(address, "quorum", 200).len(), 95 + 2);
