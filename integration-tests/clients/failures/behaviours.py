@@ -1,6 +1,7 @@
 """What happens to the workers of a scene, and the counts that must result."""
 
 import signal
+import time
 from collections import Counter
 from dataclasses import replace
 
@@ -8,19 +9,29 @@ from scene import Scene, Worker
 
 DEFAULT_LIMIT = 20
 JOBS = 1000
-# What an outage may cost, unless the worker nacks and the limit is the default.
-OUTAGE_LOSSES = 10
-# The failures that a poison job may cause beyond the limit, while the queue singles it out.
-SEARCH_FAILURES = 16
+DEPLOYS = 20
+# The requeues after which a loop is slowed, and those in which its wait grows to a second.
+FAST_REQUEUES = 100
+SLOWING_REQUEUES = 10
 
 
-def outage(scene: Scene, worker: Worker, limit: int | None, seconds: int = 5) -> None:
-    """Every job fails for a while. In a cluster, the leader is killed halfway."""
-    if worker.fault != "nack" or limit is not None:
-        scene.allowed_losses = OUTAGE_LOSSES
+def attempts(limit: int | None) -> int:
+    """Returns the number of deliveries that plain counting gives a job."""
+    return (DEFAULT_LIMIT if limit is None else limit) + 1
+
+
+def check_losses(scene: Scene, worker: Worker, limit: int | None, channel_ends: int) -> None:
+    """Fails if plain counting, as in RabbitMQ 4.2, would have dead-lettered fewer jobs."""
+    most = (worker.prefetch or scene.published) * (channel_ends // attempts(limit))
+    assert len(scene.dead) <= most, f"{channel_ends} ends of a channel may cost only {most} jobs"
+
+
+def go_through_outage(scene: Scene, worker: Worker, seconds: int) -> float:
+    """Lets every job fail, and returns for how long. In a cluster, the leader is killed halfway."""
     scene.start(worker)
     scene.publish(20)
     scene.finish()
+    began = time.monotonic()
     scene.outage_file.touch()
     scene.publish(JOBS)
     scene.wait("a job fails", lambda: scene.failures)
@@ -30,10 +41,34 @@ def outage(scene: Scene, worker: Worker, limit: int | None, seconds: int = 5) ->
         scene.wait_for_count("jobs go on failing", scene.failures, len(scene.failures) + 1)
     scene.go_on_for(seconds / 2)
     scene.outage_file.unlink()
+    lasted_s = time.monotonic() - began
     scene.finish()
-    # Each leader may try every job a few times before it slows down. After that it only probes.
+    return lasted_s
+
+
+def outage(scene: Scene, worker: Worker, _limit: None, seconds: int = 5) -> None:
+    """Every job is nacked for a while, under the default limit. None is lost or overtaken."""
+    lasted_s = go_through_outage(scene, worker, seconds)
     leaders = min(len(scene.nodes), 2)
-    assert len(scene.failures) <= leaders * 4 * JOBS + 10 * seconds, "the jobs failed in a hot loop"
+    tried = Counter(scene.failures)
+    assert len(tried) <= leaders * worker.prefetch, f"{len(tried)} jobs of the backlog were tried"
+    most = leaders * (FAST_REQUEUES + SLOWING_REQUEUES) + lasted_s
+    assert max(tried.values()) <= most, f"the jobs failed in a hot loop: {tried.most_common(3)}"
+    if worker.prefetch == 1:
+        assert list(scene.done) == sorted(scene.done), "a job was overtaken"
+
+
+def counted_outage(scene: Scene, worker: Worker, limit: int | None, seconds: int = 5) -> None:
+    """Every job fails for a while, in a way that counts."""
+    scene.allowed_losses = JOBS
+    go_through_outage(scene, worker, seconds)
+    if worker.fault in ("nack", "reject"):
+        tried = Counter(scene.failures)
+        used_up = {job for job, count in tried.items() if count >= attempts(limit)}
+        assert scene.dead == used_up, f"not at their limit: {sorted(scene.dead ^ used_up)}"
+        assert max(tried.values()) <= attempts(limit), f"too many attempts: {tried.most_common(3)}"
+    else:
+        check_losses(scene, worker, limit, max(scene.restarts, len(scene.failures)))
 
 
 def poison(scene: Scene, worker: Worker, limit: int | None, jobs: int = JOBS) -> None:
@@ -42,13 +77,14 @@ def poison(scene: Scene, worker: Worker, limit: int | None, jobs: int = JOBS) ->
     scene.publish(jobs)
     scene.wait("the jobs are stored", lambda: scene.declare_ok().message_count == jobs)
     scene.start(worker)
-    most = (DEFAULT_LIMIT if limit is None else limit) + SEARCH_FAILURES
+    # The job fails once more, as a suspect.
+    most = attempts(limit) + 1
     if len(scene.nodes) > 1:
         scene.wait_for_count("the job has failed three times", scene.failures, 3)
         scene.kill_leader()
         assert not scene.dead, "the job was dead-lettered before the leader changed"
-        # The new leader has the counts, but begins the search again.
-        most += SEARCH_FAILURES
+        # The crash of the leader can lose the count of one failure.
+        most += 1
     scene.wait("the job is a dead letter", lambda: scene.dead or len(scene.failures) > most)
     assert len(scene.failures) <= most, f"the job failed more than {most} times"
     scene.finish()
@@ -59,41 +95,46 @@ def lone_job(scene: Scene, worker: Worker, limit: int | None) -> None:
     scene.bad = {0}
     scene.publish(1)
     scene.start(worker)
-    expected = (DEFAULT_LIMIT if limit is None else limit) + 1
+    expected = attempts(limit)
     scene.wait("the job is a dead letter", lambda: scene.dead or len(scene.failures) > expected)
     assert len(scene.failures) == expected, f"the job did not fail {expected} times"
     scene.finish()
 
 
-def ten_bad_jobs(scene: Scene, worker: Worker, limit: int) -> None:
-    """Under a limit that the user has set, ten jobs return at once and each failure counts."""
-    scene.bad = set(range(10))
-    scene.publish(10)
+def bad_jobs(scene: Scene, worker: Worker, limit: int | None, jobs: int = 100) -> None:
+    """Bad jobs precede as many good ones. Each returns at once, and leaves exactly at its limit."""
+    scene.bad = set(range(jobs))
+    scene.publish(2 * jobs)
     scene.start(worker)
-    expected = [job for job in range(10) for _ in range(limit + 1)]
+    expected = [job for job in range(jobs) for _ in range(attempts(limit))]
     scene.wait(
         "the jobs are dead letters",
         lambda: scene.dead == scene.bad or len(scene.failures) > len(expected),
     )
+    scene.finish()
     assert sorted(scene.failures) == expected, f"failures by job: {Counter(scene.failures)}"
     if worker.prefetch == 1:
         assert scene.failures == expected, f"a job waited and was overtaken: {scene.failures}"
+
+
+def one_customer(scene: Scene, worker: Worker, _limit: None) -> None:
+    """A few jobs are nacked far more often than the default limit. They stay, and the others run."""
+    scene.bad = set(range(0, JOBS, JOBS // 4))
+    scene.publish(JOBS)
+    service = scene.start(worker)
+    scene.wait_for_count("the other jobs have run", scene.done, JOBS - len(scene.bad))
+    scene.wait(
+        "each of the customer's jobs is slowed",
+        lambda: scene.dead or all(scene.failures.count(job) > FAST_REQUEUES for job in scene.bad),
+    )
+    scene.stop(service, signal.SIGTERM)
+    scene.bad = set()
+    scene.start(worker)
     scene.finish()
 
 
-def half_bad(scene: Scene, worker: Worker, _limit: None) -> None:
-    """Every other job fails. The good ones wait for no more failures than plain counting allows."""
-    scene.bad = set(range(0, JOBS, 2))
-    scene.publish(JOBS)
-    scene.start(worker)
-    good = JOBS - len(scene.bad)
-    most = len(scene.bad) * (DEFAULT_LIMIT + 1)
-    scene.wait("the good jobs have run", lambda: len(scene.done) == good)
-    assert len(scene.failures) <= most, f"the good jobs waited for more than {most} failures"
-
-
 def broken_worker(scene: Scene, worker: Worker, _limit: None) -> None:
-    """One of three workers fails every job."""
+    """One of three workers nacks every job."""
     for is_broken in (True, False, False):
         scene.start(replace(worker, is_broken=is_broken))
     scene.wait("all workers consume", lambda: scene.declare_ok().consumer_count == 3)
@@ -102,16 +143,18 @@ def broken_worker(scene: Scene, worker: Worker, _limit: None) -> None:
     assert scene.failures, "the broken worker got no job"
 
 
-def deploys(scene: Scene, worker: Worker, _limit: int | None) -> None:
-    """A healthy worker is stopped twenty times, after a few jobs and with a full prefetch."""
+def deploys(scene: Scene, worker: Worker, limit: int | None) -> None:
+    """A healthy worker is stopped again and again, after a few jobs and with a full prefetch."""
     backlog = 2 * worker.prefetch + 10
+    scene.allowed_losses = DEPLOYS * backlog
     service = scene.start(worker)
-    for _ in range(20):
-        scene.publish(backlog - (scene.published - len(scene.done)))
+    for _ in range(DEPLOYS):
+        scene.publish(backlog - (scene.published - len(scene.ended())))
         scene.wait_for_count("a few more jobs have run", scene.done, len(scene.done) + 3)
         scene.stop(service, signal.SIGTERM)
         service.start()
     scene.finish()
+    check_losses(scene, worker, limit, DEPLOYS)
 
 
 def lost_connections(scene: Scene, worker: Worker, _limit: None) -> None:

@@ -4,15 +4,16 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from behaviours import (
+    bad_jobs,
     broken_worker,
+    counted_outage,
     deploys,
-    half_bad,
     lone_job,
     lost_connections,
+    one_customer,
     outage,
     poison,
     scaled_to_zero,
-    ten_bad_jobs,
 )
 from scene import Worker
 
@@ -67,7 +68,7 @@ def deploying(program: str, prefetch: int = 50) -> Worker:
 # Each behaviour, each fault, and each way in which a library closes. The slowest come first.
 USUAL = [
     Scenario(poison, Worker(PIKA, "raise")),
-    Scenario(poison, Worker(AMQPLIB, "nack")),
+    Scenario(poison, Worker(AMQPLIB, "nack"), SMALL_LIMIT),
     Scenario(poison, Worker(PIKA, "raise", prefetch=0), SMALL_LIMIT),
     Scenario(poison, Worker(AIO_SERIAL, "raise"), SMALL_LIMIT),
     Scenario(poison, Worker(PIKA, "kill", prefetch=1), SMALL_LIMIT),
@@ -78,18 +79,20 @@ USUAL = [
     Scenario(lone_job, Worker(AIO_CONCURRENT, "reject")),
     Scenario(lone_job, Worker(AMQPLIB, "kill")),
     Scenario(deploys, deploying(PIKA), 5),
-    Scenario(deploys, deploying(AIO_SERIAL), 5),
+    Scenario(deploys, deploying(AIO_SERIAL)),
     Scenario(deploys, deploying(AMQPLIB), 5),
     Scenario(outage, Worker(AMQPLIB, "nack"), options={"seconds": 10}, is_cluster=True),
     Scenario(outage, Worker(AMQPLIB, "nack")),
-    Scenario(outage, Worker(AIO_CONCURRENT, "reject")),
-    Scenario(outage, Worker(PIKA, "nack"), SMALL_LIMIT),
-    Scenario(outage, Worker(PIKA, "raise"), SMALL_LIMIT, {"seconds": 10}),
-    Scenario(outage, Worker(AMQPLIB, "kill"), options={"seconds": 30}),
-    Scenario(outage, Worker(AMQPLIB, "hang"), SMALL_LIMIT, {"seconds": 20}),
-    Scenario(ten_bad_jobs, Worker(PIKA, "nack", prefetch=1), SMALL_LIMIT),
-    Scenario(ten_bad_jobs, Worker(AIO_CONCURRENT, "reject"), SMALL_LIMIT),
-    Scenario(half_bad, Worker(AMQPLIB, "nack")),
+    Scenario(outage, Worker(PIKA, "nack", prefetch=1)),
+    Scenario(counted_outage, Worker(AIO_CONCURRENT, "reject")),
+    Scenario(counted_outage, Worker(PIKA, "nack"), SMALL_LIMIT),
+    Scenario(counted_outage, Worker(PIKA, "raise"), SMALL_LIMIT, {"seconds": 10}),
+    Scenario(counted_outage, Worker(AMQPLIB, "kill"), options={"seconds": 30}),
+    Scenario(counted_outage, Worker(AMQPLIB, "hang"), SMALL_LIMIT, {"seconds": 20}),
+    Scenario(bad_jobs, Worker(PIKA, "nack", prefetch=1), SMALL_LIMIT),
+    Scenario(bad_jobs, Worker(AIO_CONCURRENT, "reject"), SMALL_LIMIT),
+    Scenario(bad_jobs, Worker(AMQPLIB, "reject"), options={"jobs": 500}),
+    Scenario(one_customer, Worker(AMQPLIB, "nack")),
     Scenario(broken_worker, Worker(PIKA, "nack")),
     Scenario(lost_connections, Worker(AMQPLIB, "hold", prefetch=1, connections=100)),
     Scenario(scaled_to_zero, Worker(AMQPLIB, "nack"), options={"jobs": 5}),
@@ -100,30 +103,30 @@ USUAL = [
 def matrix() -> Iterator[Scenario]:
     """Yields the scenarios of a full run, some of which are usual ones."""
     yield Scenario(outage, Worker(PIKA, "nack"), options={"seconds": 600})
-    yield Scenario(outage, Worker(PIKA, "raise"), options={"seconds": 180})
+    yield Scenario(counted_outage, Worker(PIKA, "raise"), options={"seconds": 180})
     # The crash comes long after the delivery, while other jobs are running.
     yield Scenario(poison, Worker(AMQPLIB, "kill", job_s=2), SMALL_LIMIT, {"jobs": 200})
-    for fault, limit in (("kill", SMALL_LIMIT), ("raise", SMALL_LIMIT), ("nack", None)):
+    for fault in ("kill", "raise"):
         for batch, prefetch in ((4, 4), (20, 50), (100, 0)):
-            # More than ten nacks between two acks look like an outage, so such a job may stay.
-            if fault != "nack" or batch <= 10:
-                yield Scenario(poison, Worker(PIKA, fault, prefetch, batch), limit)
+            yield Scenario(poison, Worker(PIKA, fault, prefetch, batch), SMALL_LIMIT)
     for program, faults in FAULTS.items():
         prefetch = CELERY_DEFAULT_PREFETCH if program == CELERY else 50
-        yield Scenario(deploys, deploying(program, prefetch), 5)
+        for limit in (None, 5):
+            yield Scenario(deploys, deploying(program, prefetch), limit)
         for fault in faults:
             worker = Worker(program, fault, prefetch)
-            is_requeue = fault in ("nack", "reject")
-            limit = None if is_requeue else SMALL_LIMIT
+            limit = None if fault == "reject" else SMALL_LIMIT
             for other in (prefetch,) if program == CELERY else (1, prefetch, 0):
                 yield Scenario(poison, Worker(program, fault, other), limit)
-            yield Scenario(outage, worker, limit, {} if is_requeue else {"seconds": 30})
-            yield Scenario(broken_worker, worker)
+            is_requeue = fault in ("nack", "reject")
+            yield Scenario(counted_outage, worker, limit, {} if is_requeue else {"seconds": 30})
+            if fault == "nack":
+                for behaviour in (outage, one_customer, broken_worker):
+                    yield Scenario(behaviour, worker)
             if fault in ("reject", "raise", "kill"):
                 yield Scenario(lone_job, worker)
             if is_requeue:
-                yield Scenario(outage, worker, SMALL_LIMIT)
-                yield Scenario(ten_bad_jobs, worker, SMALL_LIMIT)
+                yield Scenario(bad_jobs, worker, SMALL_LIMIT)
 
 
 ALL = list({scenario.name: scenario for scenario in (*USUAL, *matrix())}.values())

@@ -10,6 +10,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sized
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -77,10 +78,13 @@ class Service:
         self.stack.close()
         self.process = self.stack.enter_context(self.launch())
 
-    def restart_if_exited(self) -> None:
-        if self.process and self.process.poll() is not None:
-            assert self.may_exit, f"a worker exited with {self.process.returncode}"
-            self.start()
+    def restart_if_exited(self) -> bool:
+        """Returns whether the worker had exited."""
+        if not self.process or self.process.poll() is None:
+            return False
+        assert self.may_exit, f"a worker exited with {self.process.returncode}"
+        self.start()
+        return True
 
 
 class Scene:
@@ -94,10 +98,12 @@ class Scene:
         self.services: list[Service] = []
         self.published = 0
         self.bad: set[int] = set()
-        self.done: set[int] = set()
+        # How often each job has succeeded, in the order of their first successes.
+        self.done: Counter[int] = Counter()
         self.dead: set[int] = set()
         # The job of each failure, in their order.
         self.failures: list[int] = []
+        self.restarts = 0
         # How many jobs that are not bad may become dead letters.
         self.allowed_losses = 0
         self.outage_file = self.node.directory / "outage"
@@ -142,6 +148,9 @@ class Scene:
             )
             self.channel.basic_publish("", "jobs", json.dumps([[job], {}, {}]), properties)
             self.published += 1
+
+    def ended(self) -> set[int]:
+        return self.dead.union(self.done)
 
     def declare_ok(self) -> Any:
         return self.channel.queue_declare("jobs", passive=True).method
@@ -199,15 +208,14 @@ class Scene:
         *lines, self.partial_line = (self.partial_line + self.runs.read()).split("\n")
         for outcome, job in map(str.split, lines):
             if outcome == "done":
-                self.done.add(int(job))
+                self.done[int(job)] += 1
             else:
                 self.failures.append(int(job))
         lost = self.dead - self.bad
         assert len(lost) <= self.allowed_losses, (
             f"healthy jobs were dead-lettered, such as {sorted(lost)[:12]}"
         )
-        for service in self.services:
-            service.restart_if_exited()
+        self.restarts += sum(service.restart_if_exited() for service in self.services)
 
     def go_on_for(self, seconds: float) -> None:
         """Lets an outage last. No check depends on this time."""
@@ -218,7 +226,7 @@ class Scene:
 
     def finish(self) -> None:
         """Waits until every job has run or is a dead letter, and none can become one any more."""
-        self.wait("every job has ended", lambda: len(self.done | self.dead) == self.published)
+        self.wait("every job has ended", lambda: len(self.ended()) == self.published)
         self.wait("no job is ready", lambda: self.declare_ok().message_count == 0)
         self.wait("the queue is empty", lambda: self.node.queue().get("messages") == 0)
         # A job that ran can be a dead letter too, if its ack was lost.
