@@ -12,6 +12,7 @@ mod release_0_2_0;
 mod release_0_3_0;
 mod release_0_4_0;
 mod release_0_5_0;
+mod release_0_6_0;
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};

@@ -27,6 +27,8 @@ use crate::support::{BrokerProcess, command, http_as, until};
 
 /// `bob:builder`, in base64.
 const BOB: &str = "Ym9iOmJ1aWxkZXI=";
+/// `erin:engineer`, in base64.
+pub(super) const ERIN: &str = "ZXJpbjplbmdpbmVlcg==";
 /// Where the contents of a fixture since 0.4.0 are stored. The names of their objects contain this.
 pub(super) const PLACES: [&str; 2] = ["checkpoint", "journal"];
 pub(super) const DEAD_LETTERS: &str = "sluicemq.dead-letters";
@@ -60,6 +62,24 @@ pub(super) fn read(address: SocketAddr, path: &str) -> Value {
 pub(super) fn column(list: &Value, field: &str) -> Vec<Value> {
     let entries = list.as_array().expect("a list").iter();
     entries.map(|entry| entry[field].clone()).collect()
+}
+
+pub(super) fn put(address: SocketAddr, path: &str, body: &Value) -> u16 {
+    http_as(ALICE, address, "PUT", path, &body.to_string()).0
+}
+
+/// Returns the entry of a list that has this value in a field.
+#[track_caller]
+pub(super) fn entry(list: &Value, field: &str, value: &str) -> Value {
+    let mut entries = list.as_array().expect("a list").iter();
+    let found = entries.find(|entry| entry[field] == value);
+    found.expect("it is listed").clone()
+}
+
+/// Returns the effective value of a queue's setting.
+pub(super) fn setting(address: SocketAddr, queue: &str, key: &str) -> Value {
+    let answer = read(address, &format!("/api/queues/shop/{queue}/settings"));
+    entry(&answer["settings"], "key", key)["value"].clone()
 }
 
 #[track_caller]

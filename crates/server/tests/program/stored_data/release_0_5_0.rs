@@ -34,7 +34,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::missing_node;
 use super::policy_files::{
@@ -42,10 +42,10 @@ use super::policy_files::{
     assert_unchanged_on_a_standalone_node, await_superseded, policy_directory, with_policies,
 };
 use super::release::{
-    PLACES, Release, assert_common_contents, assert_default_dead_letters, assert_offers,
-    await_count, column, get, read, texts,
+    ERIN, PLACES, Release, assert_common_contents, assert_default_dead_letters, assert_offers,
+    await_count, column, entry, get, put, read, setting, texts,
 };
-use super::{ALICE, can_listen, member, run_nodes};
+use super::{can_listen, member, release_0_6_0, run_nodes};
 use crate::support::{http_as, until};
 
 const RELEASE: Release = Release {
@@ -58,27 +58,6 @@ const RELEASE: Release = Release {
     ],
     assert_contents,
 };
-
-/// `erin:engineer`, in base64.
-const ERIN: &str = "ZXJpbjplbmdpbmVlcg==";
-
-fn put(address: SocketAddr, path: &str, body: &Value) -> u16 {
-    http_as(ALICE, address, "PUT", path, &body.to_string()).0
-}
-
-/// Returns the entry of a list that has this value in a field.
-#[track_caller]
-fn entry(list: &Value, field: &str, value: &str) -> Value {
-    let mut entries = list.as_array().expect("a list").iter();
-    let found = entries.find(|entry| entry[field] == value);
-    found.expect("it is listed").clone()
-}
-
-/// Returns the effective value of a queue's setting.
-fn setting(address: SocketAddr, queue: &str, key: &str) -> Value {
-    let answer = read(address, &format!("/api/queues/shop/{queue}/settings"));
-    entry(&answer["settings"], "key", key)["value"].clone()
-}
 
 fn assert_only_the_held_message_is_flagged(address: SocketAddr, queue: &str) {
     let messages = get(address, queue, 10);
@@ -261,4 +240,5 @@ fn a_cluster_opens_whole_and_its_backup_is_restored_whole() {
     for root in [RELEASE.unpack("three-nodes"), RELEASE.restored_cluster()] {
         assert_revisions(root.path());
     }
+    release_0_6_0::open_cluster_whose_last_flag_is_off(RELEASE.links);
 }
