@@ -18,19 +18,23 @@ use subtle::ConstantTimeEq;
 
 /// A hash does not store this number, so it belongs to the algorithm's name.
 // rabbitmq: rabbit_password_hashing_pbkdf2_sha256
-const PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(210_000).expect("it is not 0");
+const PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("it is not 0");
+/// Release 0.6.0 has stored hashes with this number under the same name.
+const EARLY_PBKDF2_ITERATIONS: NonZeroU32 = NonZeroU32::new(210_000).expect("it is not 0");
 
 fn digest_of(algorithm: HashingAlgorithm, salt: &[u8], password: &[u8]) -> Vec<u8> {
+    let stretched = |iterations| {
+        let mut digest = vec![0; algorithm.digest_bytes()];
+        let function = pbkdf2::PBKDF2_HMAC_SHA256;
+        pbkdf2::derive(function, iterations, salt, password, &mut digest);
+        digest
+    };
     match algorithm {
         HashingAlgorithm::Md5 => salted::<Md5>(salt, password),
         HashingAlgorithm::Sha256 => salted::<Sha256>(salt, password),
         HashingAlgorithm::Sha512 => salted::<Sha512>(salt, password),
-        HashingAlgorithm::Pbkdf2Sha256 => {
-            let mut digest = vec![0; algorithm.digest_bytes()];
-            let function = pbkdf2::PBKDF2_HMAC_SHA256;
-            pbkdf2::derive(function, PBKDF2_ITERATIONS, salt, password, &mut digest);
-            digest
-        }
+        HashingAlgorithm::Pbkdf2Sha256 => stretched(PBKDF2_ITERATIONS),
+        HashingAlgorithm::EarlyPbkdf2Sha256 => stretched(EARLY_PBKDF2_ITERATIONS),
     }
 }
 
@@ -71,7 +75,7 @@ pub struct HashedPassword {
 impl HashedPassword {
     /// Hashes a password with `algorithm`. Returns the hash and the algorithm's name, as
     /// definitions store them. Those of the `stored` user are kept if they fit, so that applying the
-    /// same password again changes nothing. This blocks up to twice as long as [`HashedPassword::new`].
+    /// same password again changes nothing. This blocks for a check and a new hash.
     pub fn hash_for_storage(
         algorithm: HashingAlgorithm,
         stored: Option<&UserRecord>,
@@ -117,22 +121,34 @@ impl HashedPassword {
         self.algorithm
     }
 
-    /// Returns whether `password` is correct. The comparison takes constant time. This blocks as
-    /// long as [`HashedPassword::new`].
+    /// Returns whether `password` is correct. The comparison takes constant time. This blocks about
+    /// as long as [`HashedPassword::new`].
     pub fn matches(&self, password: &[u8]) -> bool {
-        let offered = digest_of(self.algorithm, &self.salt, password);
-        bool::from(offered.ct_eq(&self.digest)) && self.can_match(password)
+        let matches_with = |algorithm| {
+            let offered = digest_of(algorithm, &self.salt, password);
+            bool::from(offered.ct_eq(&self.digest))
+        };
+        let is_equal = if self.is_slow() {
+            matches_with(HashingAlgorithm::EarlyPbkdf2Sha256)
+                || matches_with(HashingAlgorithm::Pbkdf2Sha256)
+        } else {
+            matches_with(self.algorithm)
+        };
+        is_equal && self.can_match(password)
     }
 
     /// Returns whether a check takes too long for a thread that serves connections.
     pub(crate) fn is_slow(&self) -> bool {
-        self.algorithm == HashingAlgorithm::Pbkdf2Sha256
+        matches!(
+            self.algorithm,
+            HashingAlgorithm::Pbkdf2Sha256 | HashingAlgorithm::EarlyPbkdf2Sha256
+        )
     }
 
     /// PBKDF2 pads a password with zero bytes. If a client could add them too, it would evade the
     /// rules for the empty password and for `guest`.
     pub(crate) fn can_match(&self, password: &[u8]) -> bool {
-        self.algorithm != HashingAlgorithm::Pbkdf2Sha256 || password.last() != Some(&0)
+        !self.is_slow() || password.last() != Some(&0)
     }
 }
 
@@ -215,9 +231,47 @@ mod tests {
         }
     }
 
+    /// Computed with Python's `hashlib.pbkdf2_hmac("sha256", b"test12", salt, iterations, 32)`, with
+    /// 600,000 and with 210,000 iterations.
+    const PBKDF2: [(HashingAlgorithm, &str); 2] = [
+        (
+            HashingAlgorithm::Pbkdf2Sha256,
+            "AAECAwQFBgcICQoLDA0ODxTE56M7zvew00TL+bw4s8IOKMvxCdIIyAfZyi6eagjm",
+        ),
+        (
+            HashingAlgorithm::EarlyPbkdf2Sha256,
+            "AAECAwQFBgcICQoLDA0OD59QWCF6KYjDzF6ZKlPDTtlTVi/D3w1n7IXK5Ut3u81O",
+        ),
+    ];
+
+    #[test]
+    fn each_form_of_pbkdf2_is_written_with_its_own_iterations() {
+        let salt = Vec::from_iter(0..16);
+        for (algorithm, stored) in PBKDF2 {
+            let computed = HashedPassword::with_salt(algorithm, &salt, b"test12");
+            assert_eq!(computed.to_string(), stored, "{algorithm:?}");
+        }
+    }
+
+    /// Otherwise the nodes of two releases would replace each other's hashes of a policy file.
+    #[test]
+    fn the_same_password_keeps_its_hash_in_either_form_of_pbkdf2() {
+        for (configured, _) in PBKDF2 {
+            for (algorithm, stored) in PBKDF2 {
+                let user = UserRecord {
+                    password_hash: stored.into(),
+                    hashing_algorithm: algorithm.name().into(),
+                    ..UserRecord::default()
+                };
+                let (hash, _) = HashedPassword::hash_for_storage(configured, Some(&user), "test12");
+                assert_eq!(&*hash, stored, "{configured:?}");
+            }
+        }
+    }
+
     /// Computed with Python's `hashlib.pbkdf2_hmac("sha256", password, salt, 210_000, 32)`.
     #[test]
-    fn pbkdf2_matches_hashes_of_another_implementation() {
+    fn pbkdf2_matches_the_hashes_that_the_previous_release_has_stored() {
         let longer_than_a_block = "long ".repeat(20);
         for (password, stored) in [
             (

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use crate::metadata::{Feature, Metadata};
+
 /// The hash function of a stored password.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HashingAlgorithm {
@@ -19,6 +21,9 @@ pub enum HashingAlgorithm {
     /// PBKDF2 with HMAC-SHA-256, which is slow on purpose.
     // rabbitmq: 4.4
     Pbkdf2Sha256,
+    /// PBKDF2 with the fewer iterations of release 0.6.0. Its name and its stored form are the same,
+    /// so only a password tells the two apart.
+    EarlyPbkdf2Sha256,
 }
 
 /// The name of a hashing algorithm is not recognized.
@@ -38,7 +43,7 @@ pub struct UnknownAlgorithm {
 pub struct InvalidHash;
 
 impl HashingAlgorithm {
-    /// Every algorithm, with the default first.
+    /// Every algorithm that a name stands for, with the default first.
     pub const ALL: [Self; 4] = [Self::Sha256, Self::Sha512, Self::Md5, Self::Pbkdf2Sha256];
 
     /// Returns RabbitMQ's name of the algorithm, as in a user's `hashing_algorithm` field.
@@ -47,7 +52,18 @@ impl HashingAlgorithm {
             Self::Md5 => "rabbit_password_hashing_md5",
             Self::Sha256 => "rabbit_password_hashing_sha256",
             Self::Sha512 => "rabbit_password_hashing_sha512",
-            Self::Pbkdf2Sha256 => "rabbit_password_hashing_pbkdf2_sha256",
+            Self::Pbkdf2Sha256 | Self::EarlyPbkdf2Sha256 => "rabbit_password_hashing_pbkdf2_sha256",
+        }
+    }
+
+    /// Returns the form of this algorithm that every node of the cluster can check, for a new hash.
+    #[must_use]
+    pub fn for_cluster(self, metadata: &Metadata) -> Self {
+        match self {
+            Self::Pbkdf2Sha256 if !metadata.has_feature(Feature::ExactRules) => {
+                Self::EarlyPbkdf2Sha256
+            }
+            _ => self,
         }
     }
 
@@ -55,7 +71,7 @@ impl HashingAlgorithm {
     pub const fn salt_bytes(self) -> usize {
         match self {
             Self::Md5 | Self::Sha256 | Self::Sha512 => 4,
-            Self::Pbkdf2Sha256 => 16,
+            Self::Pbkdf2Sha256 | Self::EarlyPbkdf2Sha256 => 16,
         }
     }
 
@@ -63,7 +79,7 @@ impl HashingAlgorithm {
     pub const fn digest_bytes(self) -> usize {
         match self {
             Self::Md5 => 16,
-            Self::Sha256 | Self::Pbkdf2Sha256 => 32,
+            Self::Sha256 | Self::Pbkdf2Sha256 | Self::EarlyPbkdf2Sha256 => 32,
             Self::Sha512 => 64,
         }
     }
@@ -125,6 +141,22 @@ pub fn why_uncheckable(hash: &str, algorithm: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::MetadataChange;
+
+    #[test]
+    fn new_hashes_suit_the_previous_release_until_no_node_runs_it() {
+        let mut metadata = Metadata::default();
+        let (current, other) = (HashingAlgorithm::Pbkdf2Sha256, HashingAlgorithm::Sha512);
+        let early = current.for_cluster(&metadata);
+        assert_eq!(early, HashingAlgorithm::EarlyPbkdf2Sha256);
+        assert_eq!(early.name(), current.name());
+        assert_eq!(other.for_cluster(&metadata), other);
+
+        let feature = Feature::ExactRules;
+        let enable = MetadataChange::EnableFeature { feature };
+        metadata.apply(&enable).unwrap();
+        assert_eq!(current.for_cluster(&metadata), current);
+    }
 
     #[test]
     fn only_a_hash_of_a_known_algorithm_and_its_length_can_be_checked() {

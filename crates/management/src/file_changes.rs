@@ -78,6 +78,7 @@ impl PlannedFiles {
         if let Some(conflict) = state.conflict(&before, owner) {
             return Err(FilesError::Invalid(conflict));
         }
+        let algorithm = algorithm.for_cluster(&before);
         let plan = state
             .plan_among_sets(
                 &before,

@@ -337,7 +337,7 @@ fn parse(
         let entry = parse_value().ok().and_then(|value| malformed_entry(&value));
         ApiError::bad_request(entry.unwrap_or_else(|| error.to_string()))
     })?;
-    hash_definitions(&mut definitions, algorithm, |name| {
+    hash_definitions(&mut definitions, algorithm.for_cluster(metadata), |name| {
         metadata.user(&UserName::new(name))
     });
     for user in definitions.users.iter().flatten() {

@@ -36,7 +36,8 @@ async fn of_path(Path(password): Path<String>, State(api): State<Api>) -> Result
 }
 
 async fn hashed(api: &Api, password: String) -> Result<Json<Value>> {
-    let algorithm = api.options().hashing_algorithm;
+    let configured = api.options().hashing_algorithm;
+    let algorithm = configured.for_cluster(&api.broker().metadata());
     run_blocking(move || {
         let hash = HashedPassword::new(algorithm, password.as_bytes());
         Ok(Json(json!({"ok": hash.to_string()})))

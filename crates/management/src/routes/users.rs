@@ -80,9 +80,10 @@ async fn put(
     if is_protected(&api, &user) {
         return Err(protected());
     }
+    let algorithm = algorithm_of(&body, api.options().hashing_algorithm)?;
+    let algorithm = algorithm.for_cluster(&api.broker().metadata());
     // The hash can be slow on purpose.
-    let configured = api.options().hashing_algorithm;
-    let hashed = run_blocking(move || Ok((credentials(&body, configured)?, body)));
+    let hashed = run_blocking(move || Ok((credentials(&body, algorithm)?, body)));
     let ((password_hash, hashing_algorithm), body) = hashed.await?;
     let tags = tags(&body)?;
     if !can_administer(&tags, &password_hash) {
@@ -152,12 +153,10 @@ fn tags(body: &Body) -> Result<Vec<Box<str>>> {
     }
 }
 
-/// Returns the password hash to store and the name of its algorithm. Without a password the hash is
-/// empty, which disables password login. Unless the body names an algorithm, it is the `configured`
-/// one, or SHA-256 for a hash of another length.
-fn credentials(body: &Body, configured: HashingAlgorithm) -> Result<(Box<str>, Box<str>)> {
-    let named = body.text("hashing_algorithm")?;
-    let algorithm = match named {
+/// Returns the algorithm that the body names, or else the `configured` one, or SHA-256 for a hash of
+/// another length.
+fn algorithm_of(body: &Body, configured: HashingAlgorithm) -> Result<HashingAlgorithm> {
+    Ok(match body.text("hashing_algorithm")? {
         Some(name) => name
             .parse()
             .map_err(|_| ApiError::bad_request(json!(["unknown_hashing_algorithm", name])))?,
@@ -165,7 +164,12 @@ fn credentials(body: &Body, configured: HashingAlgorithm) -> Result<(Box<str>, B
             Some(hash) if configured.decode(hash).is_err() => HashingAlgorithm::default(),
             _ => configured,
         },
-    };
+    })
+}
+
+/// Returns the password hash to store and the name of its algorithm. Without a password the hash is
+/// empty, which disables password login.
+fn credentials(body: &Body, algorithm: HashingAlgorithm) -> Result<(Box<str>, Box<str>)> {
     // rabbitmq: management, PUT of a user
     if body.get("password").is_some() && body.get("password_hash").is_some() {
         return Err(ApiError::bad_request(

@@ -144,9 +144,15 @@ async fn mirroring_keys_are_dropped_by_an_import_and_refused_in_a_single_policy(
 
 /// Users as RabbitMQ exports them, with the password `test12` and each algorithm. Made by Python's
 /// hashlib; that of SHA-256 is the example of RabbitMQ's documentation.
-const THEIRS: [(&str, &str, &str); 4] = [
+const THEIRS: [(&str, &str, &str); 5] = [
     (
         "pbkdf2",
+        "rabbit_password_hashing_pbkdf2_sha256",
+        "AAECAwQFBgcICQoLDA0ODxTE56M7zvew00TL+bw4s8IOKMvxCdIIyAfZyi6eagjm",
+    ),
+    // As release 0.6.0 exports it, with fewer iterations.
+    (
+        "early-pbkdf2",
         "rabbit_password_hashing_pbkdf2_sha256",
         "AAECAwQFBgcICQoLDA0OD59QWCF6KYjDzF6ZKlPDTtlTVi/D3w1n7IXK5Ut3u81O",
     ),

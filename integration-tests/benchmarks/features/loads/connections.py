@@ -12,7 +12,7 @@ from ..trial import Trial, expect, until
 from . import clients
 
 AT_ONCE, LOGINS_AT_ONCE = 50, 10
-PBKDF2_ITERATIONS, PBKDF2_SALT_BYTES = 210_000, 16
+PBKDF2_ITERATIONS, PBKDF2_SALT_BYTES = 600_000, 16
 
 
 async def open_many(trial: Trial) -> None:
