@@ -141,9 +141,9 @@ fn no_delivery_comes_after_cancel_ok() {
     });
 }
 
-// rabbitmq: cancel-ok from a client cancels the consumer; no answer.
+// rabbitmq: from 4.3.7 on, cancel-ok from a client ends no running consumer; no answer.
 #[test]
-fn a_cancel_ok_from_the_client_cancels_its_consumer() {
+fn a_late_cancel_ok_leaves_the_consumer_that_has_its_tag_now() {
     conformance(|ctx| {
         let (channel, queue) = filled(ctx, "classic", &[]);
         channel.consume(&ConsumerSpec::of(&queue).tag("mine"));
@@ -151,6 +151,8 @@ fn a_cancel_ok_from_the_client_cancels_its_consumer() {
             "basic.cancel-ok",
             vec!["mine".into()],
         ));
-        channel.expect_consumers(&queue, 0);
+        // The answer to this call follows the handling of the reply.
+        assert_eq!(channel.ready(&queue), 0);
+        channel.expect_consumers(&queue, 1);
     });
 }

@@ -96,6 +96,7 @@ fn start_announces_the_capabilities_that_clients_rely_on() {
             "authentication_failure_close",
             "per_consumer_qos",
             "direct_reply_to",
+            "accept_consumer_cancel_ok",
         ] {
             assert_eq!(
                 capabilities.get(wanted),

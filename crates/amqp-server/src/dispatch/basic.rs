@@ -29,12 +29,9 @@ pub(super) async fn basic(
             on.reply_unless(cancel.nowait, ok);
             Ok(())
         }
-        // rabbitmq: a `cancel-ok` for the server's cancel is not allowed, but is treated as a
-        // cancel
-        Basic::CancelOk(cancel) => {
-            on.open.channel.cancel(cancel.consumer_tag.as_str()).await;
-            Ok(())
-        }
+        // The broker has ended the consumer before it sent its cancel. A new one may have the tag by now.
+        // rabbitmq: capability accept_consumer_cancel_ok
+        Basic::CancelOk(_) => Ok(()),
         Basic::Get(call) => get(on, &call).await,
         Basic::Recover(recover) => {
             on.open.channel.recover(recover.requeue)?;

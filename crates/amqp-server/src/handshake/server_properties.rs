@@ -7,7 +7,7 @@ use amqp::{Table, Value, encode_method_with_table};
 use crate::options::ServerIdentity;
 
 /// The same capabilities that RabbitMQ advertises. Clients check them before they use a feature.
-const CAPABILITIES: [&str; 9] = [
+const CAPABILITIES: [&str; 10] = [
     "publisher_confirms",
     "exchange_exchange_bindings",
     "basic.nack",
@@ -17,6 +17,7 @@ const CAPABILITIES: [&str; 9] = [
     "authentication_failure_close",
     "per_consumer_qos",
     "direct_reply_to",
+    "accept_consumer_cancel_ok",
 ];
 
 /// Returns the encoded `connection.start` frame. `mechanisms` is a space-separated list.
@@ -86,7 +87,7 @@ mod tests {
             .get("capabilities")
             .and_then(Value::as_table)
             .unwrap();
-        assert_eq!(capabilities.len(), 9);
+        assert_eq!(capabilities.len(), 10);
         assert!(
             capabilities
                 .iter()
