@@ -161,6 +161,8 @@ fn a_client_chooses_the_prefix_of_a_generated_name() {
         assert_eq!(name.strip_prefix("shop-").map(str::len), Some(22), "{name}");
         channel.put(&name, "a");
         assert_eq!(channel.get_soon(&name).text(), "a");
+        let name = channel.declare(&with("sh\r\nop")).name;
+        assert!(name.starts_with("shop-"), "{name}");
     });
 }
 

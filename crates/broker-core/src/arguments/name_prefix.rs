@@ -10,12 +10,11 @@ const NAME_PREFIX: &str = "x-name-prefix";
 const PREFIX_DEFAULT: &str = "amq.gen";
 const PREFIX_BYTES_MAX: usize = 64;
 
-/// Removes `x-name-prefix` from the arguments of a server-named queue, and returns the prefix of its
-/// name. A value that is empty or no string gives the default.
+/// Removes `x-name-prefix` from the arguments of a declaration, and returns the prefix for a generated
+/// name, without line breaks like every name. A value that is empty or no string gives the default.
 ///
 /// # Errors
-/// `InvalidArgument` for a prefix that is too long, or that has a line break. Those are removed from
-/// every name that a client sends, so it could not use the queue.
+/// `InvalidArgument` for a prefix that is too long.
 // rabbitmq 4.4: server_named_queue_prefix
 pub fn take_name_prefix(arguments: &mut Table, vhost: &VhostName) -> Result<String> {
     let value = arguments.remove(NAME_PREFIX);
@@ -23,8 +22,8 @@ pub fn take_name_prefix(arguments: &mut Table, vhost: &VhostName) -> Result<Stri
     let prefix = given
         .filter(|prefix| !prefix.is_empty())
         .unwrap_or(PREFIX_DEFAULT);
-    if prefix.len() > PREFIX_BYTES_MAX || prefix.contains(['\r', '\n']) {
-        let why = format!("use at most {PREFIX_BYTES_MAX} bytes, without line breaks");
+    if prefix.len() > PREFIX_BYTES_MAX {
+        let why = format!("use at most {PREFIX_BYTES_MAX} bytes");
         let why = ArgumentError::Explained(why.into());
         return Err(invalid_argument(
             NAME_PREFIX,
@@ -33,7 +32,7 @@ pub fn take_name_prefix(arguments: &mut Table, vhost: &VhostName) -> Result<Stri
             vhost,
         ));
     }
-    Ok(prefix.to_owned())
+    Ok(prefix.replace(['\r', '\n'], ""))
 }
 
 #[cfg(test)]
@@ -53,7 +52,7 @@ mod tests {
         let longest = "é".repeat(32);
         assert_eq!(prefix_of(longest.clone()), Some(longest.clone()));
         assert_eq!(prefix_of(longest + "x"), None);
-        assert_eq!(prefix_of("a\nb"), None);
+        assert_eq!(prefix_of("a\r\nb").as_deref(), Some("ab"));
         assert_eq!(prefix_of("").as_deref(), Some("amq.gen"));
         assert_eq!(prefix_of(Value::I64(42)).as_deref(), Some("amq.gen"));
     }

@@ -380,8 +380,10 @@ impl Channel {
         }
         let server_named = declare.queue.as_str().is_empty();
         let mut arguments = declare.arguments;
+        // rabbitmq: a named queue loses the argument too, whatever its value
+        let prefix = take_name_prefix(&mut arguments, &self.vhost());
         let queue = if server_named {
-            generated_name::queue(&take_name_prefix(&mut arguments, &self.vhost())?)
+            generated_name::queue(&prefix?)
         } else {
             declare.queue
         };
