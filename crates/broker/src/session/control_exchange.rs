@@ -17,6 +17,8 @@ use std::time::UNIX_EPOCH;
 use amqp::Properties;
 use broker_core::metadata::ControlExchange;
 use broker_core::{Millis, Refusal, Timestamp, VhostName};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
 
 use super::channel::Publish;
 use super::node::Node;
@@ -124,10 +126,9 @@ fn parse_retry_after(text: &str, now: Timestamp) -> Result<Millis, String> {
         // Digits fail to parse only if they overflow.
         Millis(text.parse().unwrap_or(u64::MAX).saturating_mul(1000))
     } else {
-        let date = httpdate::parse_http_date(text)
-            .map_err(|_| "the body must be whole seconds, such as 120, or an HTTP date")?;
-        let since_epoch = date.duration_since(UNIX_EPOCH).unwrap_or_default();
-        Timestamp(since_epoch.as_secs() * 1000).since(now)
+        let seconds = epoch_seconds_of(text)
+            .ok_or("the body must be whole seconds, such as 120, or an HTTP date")?;
+        Timestamp(seconds * 1000).since(now)
     };
     if delay.0 > RETRY_AFTER_MS_MAX {
         let days = RETRY_AFTER_MS_MAX / 86_400_000;
@@ -136,6 +137,16 @@ fn parse_retry_after(text: &str, now: Timestamp) -> Result<Millis, String> {
         ));
     }
     Ok(delay)
+}
+
+/// Parses an HTTP date. As RFC 9110 encourages, it also takes the dates of mail, which servers send too.
+fn epoch_seconds_of(date: &str) -> Option<u64> {
+    let date = date.replace("UTC", "GMT");
+    if let Ok(time) = httpdate::parse_http_date(&date) {
+        return Some(time.duration_since(UNIX_EPOCH).ok()?.as_secs());
+    }
+    let time = OffsetDateTime::parse(&date, &Rfc2822).ok()?;
+    Some(u64::try_from(time.unix_timestamp()).unwrap_or(0))
 }
 
 #[cfg(test)]
@@ -153,6 +164,12 @@ mod tests {
             ("2678400", RETRY_AFTER_MS_MAX),
             ("Sun, 06 Nov 1994 08:50:37 GMT", 60_000),
             ("Sat, 05 Nov 1994 08:49:37 GMT", 0),
+            ("Sunday, 06-Nov-94 08:50:37 UTC", 60_000),
+            ("Sun, 06 Nov 1994 08:50:37 UTC", 60_000),
+            ("Sun, 06 Nov 1994 08:50:37 -0000", 60_000),
+            ("Sun, 6 Nov 1994 10:50:37 +0200", 60_000),
+            ("06 Nov 1994 03:50:37 EST", 60_000),
+            ("Wed, 31 Dec 1969 23:59:59 GMT", 0),
         ] {
             assert_eq!(parse_retry_after(text, NOW), Ok(Millis(ms)), "{text}");
         }
