@@ -8,7 +8,7 @@ use self::Tag::{
     PolicymakerUnless,
 };
 use self::VhostAccess::{NoVhost, Own, Visible};
-use super::parameters::{OPERATOR_POLICY, VHOST_LIMITS, is_internal};
+use super::parameters::{OPERATOR_POLICY, VHOST_LIMITS, is_hidden};
 
 /// The user tag that a route requires. `administrator` includes all others.
 #[derive(Clone, Copy)]
@@ -75,9 +75,16 @@ fn restricts_tenant(component: &str) -> bool {
     matches!(component, VHOST_LIMITS | OPERATOR_POLICY)
 }
 
-/// Returns whether the broker's behaviour in all vhosts depends on this global parameter.
+/// Returns whether this global parameter describes or steers the whole cluster.
 fn is_reserved(name: &str) -> bool {
-    is_internal(name) || matches!(name, Metadata::CLUSTER_NAME | Metadata::DEFINITIONS_HASH)
+    is_hidden(name)
+        || matches!(
+            name,
+            Metadata::CLUSTER_NAME
+                | Metadata::DEFINITIONS_HASH
+                | "cluster_tags"
+                | "internal_cluster_id"
+        )
 }
 
 /// The path, the methods, and what they require. Ordered by path.
@@ -143,7 +150,7 @@ const TABLE: &[(&str, &str, Tag, VhostAccess)] = &[
     ("/federation-links/{vhost}", "GET", Monitoring, Visible),
     ("/federation-links/{vhost}/state/down", "GET", Monitoring, Visible),
     ("/global-parameters", "GET", Policymaker, NoVhost),
-    ("/global-parameters/{name}", "GET", PolicymakerUnless("name", is_internal), NoVhost),
+    ("/global-parameters/{name}", "GET", PolicymakerUnless("name", is_hidden), NoVhost),
     ("/global-parameters/{name}", "PUT DELETE", PolicymakerUnless("name", is_reserved), NoVhost),
     ("/health/checks/alarms", "GET", Management, NoVhost),
     ("/health/checks/below-node-connection-limit", "GET", Anyone, NoVhost),

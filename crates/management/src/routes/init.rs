@@ -16,7 +16,8 @@ use crate::render;
 use crate::state::Api;
 
 /// The fields of the overview that are settings.
-const SETTINGS: [&str; 9] = [
+const SETTINGS: [&str; 10] = [
+    "cluster_name",
     "rates_mode",
     "sample_retention_policies",
     "exchange_types",
@@ -66,7 +67,5 @@ fn settings_in(overview: &Value) -> Value {
     let mut settings = fields(&SETTINGS);
     settings["product_info"] = fields(&PRODUCT);
     settings["definitions"] = fields(&["require_definition_json_extension"]);
-    // The broker does not limit the sessions of a user.
-    settings["sessions"] = json!({"enabled": false});
     settings
 }

@@ -294,10 +294,11 @@ async fn delete(
     delete_status(&outcome)
 }
 
-/// Returns whether the broker keeps its own state in this global parameter. That state names links
-/// of all vhosts, so only administrators see it.
-pub(super) fn is_internal(name: &str) -> bool {
+/// Returns whether only administrators see this global parameter. The broker's own state names links
+/// of all vhosts, and the imported maps of RabbitMQ's MQTT plugin name vhosts and certificates.
+pub(super) fn is_hidden(name: &str) -> bool {
     name.starts_with("sluicemq_")
+        || matches!(name, "mqtt_default_vhosts" | "mqtt_port_to_vhost_mapping")
 }
 
 fn global(name: &str, value: &PolicyValue) -> GlobalParameter {
@@ -311,7 +312,7 @@ async fn global_list(caller: Caller, query: ListQuery, State(api): State<Api>) -
     let metadata = api.broker().metadata();
     let rows = metadata
         .global_parameters()
-        .filter(|(name, _)| caller.is_administrator() || !is_internal(name))
+        .filter(|(name, _)| caller.is_administrator() || !is_hidden(name))
         .filter(|(name, _)| !name.starts_with(broker::FILE_REVISIONS_PREFIX))
         .map(|(name, value)| global(name, value));
     query.respond_unpaged(rows.collect(), render::json)

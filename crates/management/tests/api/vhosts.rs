@@ -173,6 +173,32 @@ async fn the_cluster_is_named_by_a_global_parameter() {
 }
 
 #[tokio::test]
+async fn a_policymaker_cannot_change_the_global_parameters_of_the_whole_cluster() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let user = server.add_user("pat", "policymaker").await;
+    let body = json!({"value": {"a": "b"}});
+    for (name, read_status) in [
+        ("cluster_tags", 200),
+        ("internal_cluster_id", 200),
+        ("mqtt_default_vhosts", 401),
+        ("mqtt_port_to_vhost_mapping", 401),
+    ] {
+        let path = format!("/api/global-parameters/{name}");
+        admin.create(&path, body.clone()).await;
+        user.expect_put(401, &path, body.clone()).await;
+        user.expect_delete(401, &path).await;
+        user.get(&path).await.expect_status(read_status);
+    }
+    let listed = user.get_json("/api/global-parameters").await.to_string();
+    assert!(
+        listed.contains("cluster_tags") && !listed.contains("mqtt"),
+        "{listed}"
+    );
+    user.create("/api/global-parameters/other", body).await;
+}
+
+#[tokio::test]
 async fn init_has_the_settings_and_what_the_user_may_see_of_vhosts_and_nodes() {
     let server = TestServer::start().await;
     let admin = server.admin();
@@ -182,6 +208,8 @@ async fn init_has_the_settings_and_what_the_user_may_see_of_vhosts_and_nodes() {
     let settings = &all["settings"];
     assert_eq!(settings["exchange_types"], overview["exchange_types"]);
     assert_eq!(settings["default_queue_type"], "classic");
+    assert!(settings["cluster_name"].is_string(), "{settings}");
+    assert_eq!(settings["cluster_name"], overview["cluster_name"]);
     assert_eq!(settings["product_info"]["rabbitmq_version"], "4.4.0");
     assert_eq!(all["vhosts"][1]["name"], "other");
     assert_eq!(all["nodes"][0]["name"], overview["node"]);
