@@ -1,19 +1,21 @@
 //! Warns about the parts of the configuration and of policies that the broker ignores.
 
+mod weak_secret;
+
 use broker_core::flow::effective_watermark;
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::value_checks::{check_federation_keys, max_age_warning};
 use broker_core::{Metadata, MetadataChange, Refusal, VhostName};
 use settings::{ConfLine, ConfOutcome, LoadedSettings, PolicyFiles, Settings};
 
-/// A shorter cluster secret is reported as weak. The manual's placeholder is one.
-const CLUSTER_SECRET_BYTES_MIN: usize = 16;
+use weak_secret::is_weak;
 
 /// Returns a warning if the cluster's secret is easy to guess.
 fn of_cluster_secret(secret: &str) -> Option<&'static str> {
-    (1..CLUSTER_SECRET_BYTES_MIN).contains(&secret.len()).then_some(
-        "cluster.secret is short, and whoever guesses it can act as a node; set it to the output \
-         of `openssl rand -hex 24`, the same on every node",
+    (!secret.is_empty() && is_weak(secret)).then_some(
+        "cluster.secret (or RABBITMQ_ERLANG_COOKIE) is short or does not look random, and whoever \
+         guesses it can act as a node; set it to the output of `openssl rand -hex 24`, the same on \
+         every node",
     )
 }
 

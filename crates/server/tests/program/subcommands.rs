@@ -32,6 +32,24 @@ fn check_config_reports_what_differs_and_starts_nothing() {
 }
 
 #[test]
+fn check_config_reports_a_weak_cluster_secret_without_showing_it() {
+    let dir = temp_dir();
+    for (secret, is_weak) in [
+        ("secret cookie here", true),
+        ("aaaaaaaaaaaaaaaa", true),
+        ("9c41e07b5d2af8360b7e1c94d5a2f6083e7b19c4d0a5f268", false),
+    ] {
+        let nodes = "cluster.nodes=1@127.0.0.1:1,2@127.0.0.1:2";
+        let options = ["--set", nodes, "--set", "cluster.node=1", "check-config"];
+        let mut check = command(dir.path(), &options);
+        let (code, log, errors) = output(check.env("RABBITMQ_ERLANG_COOKIE", secret));
+        assert_eq!(code, Some(0), "{errors}");
+        assert_eq!(log.contains("does not look random"), is_weak, "{log}");
+        assert!(!log.contains(secret), "{log}");
+    }
+}
+
+#[test]
 fn check_config_reports_errors_in_policy_files() {
     let dir = temp_dir();
     let config = dir.path().join("broker.yaml");
