@@ -309,7 +309,7 @@ auth_oauth2:
   # Scope: local.
   algorithms: []
   # Further audiences, by id. An entry names its provider, and may replace verify_aud,
-  # scope_prefix, additional_scopes_keys, scope_aliases and preferred_username_claims.
+  # require_exp, scope_prefix, additional_scopes_keys, scope_aliases and preferred_username_claims.
   # Scope: shared.
   #   resource_servers: {staging: {provider: test-idp, scope_prefix: mq.}}
   resource_servers: {}

@@ -81,7 +81,7 @@ pub(crate) mod tests {
             });
             (
                 Vec::from_iter(servers),
-                (backend.require_exp, backend.timeout),
+                backend.timeout,
                 (backend.key_fetch_interval, backend.key_refresh_interval),
                 format!("{:?}", password_rules(web_ui)),
             )

@@ -39,7 +39,6 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 pub struct OAuth2Backend {
     servers: Vec<(ResourceServer, Arc<Provider>)>,
     providers: Vec<Arc<Provider>>,
-    require_exp: bool,
     timeout: Duration,
 }
 
@@ -66,7 +65,6 @@ impl OAuth2Backend {
         Ok(Self {
             servers,
             providers: providers.into_values().collect(),
-            require_exp: section.require_exp,
             timeout: section.timeout.as_duration(),
         })
     }
@@ -103,7 +101,8 @@ impl OAuth2Backend {
         let issuer_note = provider
             .check_issuer(claims.text("iss"))
             .map_err(BackendError::Refused)?;
-        let expires_at_ms = claims.check_lifetime(now_ms, self.require_exp)?;
+        let requires_expiry = server.entry.require_exp != Some(false);
+        let expires_at_ms = claims.check_lifetime(now_ms, requires_expiry)?;
         let (user, user_note) = claims
             .user_name(&server.entry.preferred_username_claims)
             .map_err(BackendError::Refused)?;

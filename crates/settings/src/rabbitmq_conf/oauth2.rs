@@ -35,6 +35,7 @@ type Field = (&'static str, &'static str, Form);
 const SERVER_FIELDS: &[Field] = &[
     ("oauth_provider_id", "auth_oauth2.provider", Form::Text),
     ("verify_aud", "auth_oauth2.verify_aud", Form::Flag),
+    ("require_exp", "auth_oauth2.require_exp", Form::Flag),
     ("scope_prefix", "auth_oauth2.scope_prefix", Form::Text),
     (
         "additional_scopes_key",

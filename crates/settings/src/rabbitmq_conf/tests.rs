@@ -437,6 +437,22 @@ fn unsupported_keys_are_warnings_unless_they_protect_the_broker() {
 }
 
 #[test]
+fn further_http_listeners_stop_the_start_but_a_delay_or_a_limit_does_not() {
+    for (line, is_error) in [
+        ("management.listeners.tcp.1 = 15680", true),
+        ("management.listeners.ssl.1 = 127.0.0.1:15681", true),
+        ("prometheus.listeners.tcp.1 = 15682", true),
+        ("prometheus.listeners.ssl.1 = 15683", true),
+        ("listeners.startup_delay = 10", false),
+    ] {
+        assert_eq!(conf(line).severities(), [is_error], "{line}");
+    }
+    let http = "auth_backends.1.authn = http\nauth_backends.1.authz = internal\n\
+                auth_http.user_path = http://localhost/u\nauth_http.pool_size = 64";
+    assert_eq!(conf(http).severities(), [false]);
+}
+
+#[test]
 fn an_unusable_back_end_is_a_warning_if_another_source_chooses_the_back_ends() {
     let setup = conf("auth_backends.1 = ldap").set("auth.backends=internal");
     assert_eq!(setup.severities(), [false]);
@@ -458,6 +474,7 @@ fn an_unread_key_of_a_back_end_is_an_error_if_that_back_end_is_used() {
         (oauth2, "auth_oauth2.algorithm.1", "ES256"),
         (oauth2, "auth_oauth2.verify_audience", "true"),
         (oauth2, "auth_oauth2.https.depth", "1"),
+        (oauth2, "auth_oauth2.scope_pattern_syntax", "regex"),
         (oauth2, "management.oauth_disable_basic_auht", "true"),
         (oauth2, "management.oauth.enabled", "true"),
         (

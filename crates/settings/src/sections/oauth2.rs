@@ -106,6 +106,7 @@ pub struct OAuth2ResourceServer {
     /// The entry of `auth_oauth2.providers` that issues the tokens.
     pub provider: Option<String>,
     pub verify_aud: Option<bool>,
+    pub require_exp: Option<bool>,
     pub scope_prefix: Option<String>,
     pub additional_scopes_keys: Vec<String>,
     pub scope_aliases: BTreeMap<String, String>,
@@ -156,6 +157,7 @@ impl AuthOAuth2 {
         for server in servers.values_mut() {
             inherit(&mut server.provider, &self.default_provider);
             inherit(&mut server.verify_aud, &Some(self.verify_aud));
+            inherit(&mut server.require_exp, &Some(self.require_exp));
             inherit(&mut server.scope_prefix, &self.scope_prefix);
             inherit(
                 &mut server.additional_scopes_keys,

@@ -277,6 +277,27 @@ async fn a_token_without_a_key_id_gets_the_default_or_only_key() {
 }
 
 #[tokio::test]
+async fn a_resource_server_decides_whether_its_tokens_must_expire() {
+    for is_required in [true, false] {
+        let mut setup = Setup::new();
+        setup.section.require_exp = is_required;
+        let server = OAuth2ResourceServer {
+            require_exp: Some(!is_required),
+            ..OAuth2ResourceServer::default()
+        };
+        setup.section.resource_servers = [("dev".to_owned(), server)].into();
+        for (audience, is_accepted) in [("mq", !is_required), ("dev", is_required)] {
+            let token = setup.token(&json!({"aud": audience, "exp": null}));
+            assert_eq!(
+                setup.verify(&token).await.is_ok(),
+                is_accepted,
+                "{audience}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn each_resource_server_trusts_only_its_own_provider() {
     let (mut first, second) = (Setup::new(), Setup::new());
     let (_, provider) = second.section.provider_of(&OAuth2ResourceServer::default());

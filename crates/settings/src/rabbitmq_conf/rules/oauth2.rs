@@ -83,7 +83,7 @@ pub(super) const RULES: Table = &[
     ),
     (
         "auth_oauth2.resource_servers.*.id auth_oauth2.resource_servers.*.oauth_provider_id \
-         auth_oauth2.resource_servers.*.verify_aud \
+         auth_oauth2.resource_servers.*.verify_aud auth_oauth2.resource_servers.*.require_exp \
          auth_oauth2.resource_servers.*.scope_prefix \
          auth_oauth2.resource_servers.*.additional_scopes_key \
          auth_oauth2.resource_servers.*.scope_aliases.* \
@@ -177,6 +177,10 @@ pub(super) const RULES: Table = &[
             OAUTH2,
             "the claim `authorization_details` gives no permissions",
         ),
+    ),
+    (
+        "auth_oauth2.scope_pattern_syntax auth_oauth2.resource_servers.*.scope_pattern_syntax",
+        Rule::Unprotected("wildcard", OAUTH2, "scopes cannot hold regular expressions"),
     ),
     (
         "management.oauth_enabled",

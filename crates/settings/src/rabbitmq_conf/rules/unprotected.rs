@@ -52,6 +52,15 @@ pub(super) const RULES: Table = &[
         ),
     ),
     (
+        "management.listeners.** prometheus.listeners.**",
+        Rule::Unprotected(
+            "",
+            Protected::Broker,
+            "further HTTP listeners are not opened; choose one address each with `management.tcp.*`, \
+             `management.ssl.*` and `prometheus.tcp.*`",
+        ),
+    ),
+    (
         "prometheus.ssl.**",
         Rule::Unprotected(
             "",

@@ -60,6 +60,15 @@ pub(super) const RULES: Table = &[
         Rule::Unsupported("", "the broker uses its own handshake limits"),
     ),
     (
+        "listeners.startup_delay",
+        Rule::Unsupported("0", "clients are accepted as soon as the node is ready"),
+    ),
+    (
+        "auth_http.pool_size auth_http.max_get_query_size management.polling_consumer.* \
+         policies.max_name_length policies.max_definition_size runtime_parameters.global.*",
+        Rule::Unsupported("", "the broker uses its own limits"),
+    ),
+    (
         "total_memory_available_override_value",
         Rule::Unsupported(
             "",
@@ -94,7 +103,7 @@ pub(super) const RULES: Table = &[
     ),
     (
         "stream.** mqtt.** stomp.** web_mqtt.** web_stomp.** amqp1_0.** \
-         session_max_per_connection link_max_per_session",
+         session_max_per_connection link_max_per_session sole_connection.*",
         Rule::Unsupported("", "only AMQP 0-9-1 is served, also for streams"),
     ),
     (

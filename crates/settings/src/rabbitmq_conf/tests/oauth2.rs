@@ -23,6 +23,8 @@ fn lists_maps_and_entries_are_combined() {
          auth_oauth2.resource_servers.1.id = mq.dev
          auth_oauth2.resource_servers.1.oauth_provider_id = dev
          auth_oauth2.resource_servers.1.verify_aud = false
+         auth_oauth2.resource_servers.1.require_exp = false
+         auth_oauth2.scope_pattern_syntax = wildcard
          auth_oauth2.oauth_providers.dev.jwks_uri = https://dev.example/keys
          auth_oauth2.oauth_providers.dev.https.cacertfile = /ca.pem
          auth_oauth2.oauth_providers.dev.https.verify = verify_peer
@@ -54,6 +56,7 @@ fn lists_maps_and_entries_are_combined() {
     );
     assert_eq!(section.servers()["mq.dev"].provider.as_deref(), Some("dev"));
     assert_eq!(server.verify_aud, Some(false));
+    assert_eq!(server.require_exp, Some(false));
     assert_eq!(provider.authorities.as_deref(), Some(Path::new("/ca.pem")));
     assert_eq!(provider.algorithms, ["ES256"]);
     assert_eq!(web_ui.authorization_endpoint_params["max_age"], "60");
