@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 const SECRET: &str = "s3cret";
 const PLACEHOLDER: &str = "********";
+const WARNING: &str = "x-sluicemq-warning";
 const SHOVEL: &str = "/api/parameters/shovel/%2F/s";
 
 /// Adds a policymaker who has its name as its password.
@@ -33,6 +34,11 @@ fn put_as(broker: &BrokerProcess, user: &str, path: &str, body: &Value) -> Answe
 fn reads(broker: &BrokerProcess, user: &str) -> bool {
     let answer = get_as(broker, user, SHOVEL).expect_status(200);
     answer.text.contains(SECRET)
+}
+
+fn author(broker: &BrokerProcess) -> Value {
+    let mut exported = broker.http().get("/api/definitions");
+    exported["parameters"][0]["sluicemq_author"]["user"].take()
 }
 
 #[track_caller]
@@ -96,16 +102,34 @@ fn only_administrators_and_the_author_read_a_password() {
 fn an_edit_keeps_a_hidden_password_and_never_shows_it() {
     own_broker(|| {
         let (mut broker, _source, uri) = start();
-        for queue in ["second", "third"] {
-            let mut shovel = get_as(&broker, "bob", SHOVEL).json();
-            assert_eq!(shovel["value"]["src-uri"], uri.replace(SECRET, PLACEHOLDER));
-            shovel["value"]["src-queue"] = json!(queue);
-            put_as(&broker, "bob", SHOVEL, &shovel).expect_status(204);
-            expect_running_from(&broker, queue);
-        }
+        let mut shovel = get_as(&broker, "bob", SHOVEL).json();
+        assert_eq!(shovel["value"]["src-uri"], uri.replace(SECRET, PLACEHOLDER));
+        shovel["value"]["reconnect-delay"] = json!(2);
+        let tuned = put_as(&broker, "bob", SHOVEL, &shovel).expect_status(204);
+        assert_eq!(tuned.header(WARNING), None);
+        assert_eq!(author(&broker), "ann");
+        assert!(!reads(&broker, "bob") && reads(&broker, "ann"));
+
+        shovel["value"]["dest-queue"] = json!("second");
+        let moved = put_as(&broker, "bob", SHOVEL, &shovel).expect_status(204);
+        assert!(
+            moved
+                .header(WARNING)
+                .is_some_and(|own| own.contains("author"))
+        );
+        assert_eq!(author(&broker), "bob");
+        // Being the author now gives no more right to the password.
+        shovel["value"]["src-queue"] = json!("salaries");
+        let refused = put_as(&broker, "bob", SHOVEL, &shovel).expect_status(400);
+        assert!(
+            refused.text.contains("type the password"),
+            "{}",
+            refused.text
+        );
+
         broker.terminate();
         broker.restart();
-        expect_running_from(&broker, "third");
+        expect_running_from(&broker, "in");
         assert!(!reads(&broker, "bob") && !reads(&broker, "ann"));
         assert_eq!(broker.http().get(SHOVEL)["value"]["src-uri"], uri);
 
@@ -157,6 +181,22 @@ fn a_placeholder_for_another_login_or_link_is_refused() {
         api.post("/api/definitions", &json!({"parameters": [shown]}));
         expect_running_from(&broker, "imported");
         assert_eq!(api.get(SHOVEL)["value"]["src-uri"], uri);
+    });
+}
+
+#[test]
+fn a_tuned_shovel_outlives_its_editor() {
+    own_broker(|| {
+        let broker = BrokerProcess::start();
+        add_policymaker(&broker, "bob");
+        broker.http().add_shovel("s", &json!({}));
+        let tuned = shovel_parameter(&json!({"src-prefetch-count": 5}));
+        put_as(&broker, "bob", SHOVEL, &tuned).expect_status(204);
+        broker.http().remove_user("bob");
+        assert_eq!(author(&broker), "guest");
+        expect_running_from(&broker, "in");
+        broker.channel().put("in", "one");
+        broker.channel().expect_ready("out", 1);
     });
 }
 

@@ -1,9 +1,10 @@
 //! Decides what is a secret, and removes it from whatever is shown, logged or recorded.
 //!
 //! Secrets are JSON Web Tokens, the logins and queries of URIs, and the values of certain keys. This
-//! file handles texts, `values` handles keys and nested values, and `links` decides who reads the
-//! passwords of a link. No other module has such rules.
+//! file handles texts, `values` handles keys and nested values, `links` decides who reads the
+//! passwords of a link, and `link_edit` which edits keep them. No other module has such rules.
 
+mod link_edit;
 mod link_uri;
 mod links;
 mod values;

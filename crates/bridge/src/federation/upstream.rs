@@ -210,12 +210,6 @@ impl Upstream {
         reader.finish().map(|()| name)
     }
 
-    /// Returns whether only its author may choose what it reads. The other policymakers of its vhost
-    /// can edit a parameter and keep its login, but not a file, and a local URI has no login.
-    fn has_private_access(&self) -> bool {
-        self.author.is_file() || self.uris.iter().any(LinkUri::is_local)
-    }
-
     /// Returns the URIs with the current values of their secrets.
     pub(super) async fn resolve_uris(&self) -> Result<Vec<LinkUri>, LinkError> {
         let (uri, password) = (self.secret_uri.as_ref(), self.secret_password.as_ref());
@@ -400,13 +394,13 @@ fn members_of_set(metadata: &Metadata, set: &Parameter) -> Result<Vec<Member>, I
             let names = (upstream.queue.clone(), upstream.exchange.clone());
             upstream.override_with(&set.name, keys)?;
             let is_renamed = upstream.queue != names.0 || upstream.exchange != names.1;
-            let may_rename = !upstream.has_private_access()
-                || set.author == parameter.author
-                || is_administrator(metadata, &set.author);
+            // Other names would be read with a login that the set's author may not have.
+            let may_rename = is_administrator(metadata, &set.author)
+                || (set.author == parameter.author && !parameter.hides_passwords);
             if is_renamed && !may_rename {
                 return Err(invalid(format!(
-                    "only an administrator or the author of upstream '{name}' may override its \
-                     queue or exchange"
+                    "only an administrator, or the author of upstream '{name}' who has typed its \
+                     password, may override its queue or exchange; define an upstream of your own"
                 )));
             }
         }
@@ -604,7 +598,8 @@ mod tests {
         for (uri, author, is_usable) in [
             ("amqp:///other", user.clone(), false),
             ("amqp:///other", ParameterAuthor::Operator, true),
-            ("amqp://h", user, true),
+            ("amqp://u:pw@h", user.clone(), false),
+            ("amqp://h", user, false),
         ] {
             let members = json!([{"upstream": "up", "queue": "private"}]);
             for (component, name, json, author) in [

@@ -2,6 +2,7 @@
 
 use super::values::LINK_SECRET;
 use super::{HIDDEN, REDACTED, SCHEME_END, contains_token, is_secret_key};
+use crate::names::VhostName;
 
 /// The query keys that have no effect on who receives a password.
 const TUNING_KEYS: [&str; 5] = [
@@ -171,6 +172,29 @@ pub(super) fn has_placeholder(text: &str) -> bool {
         Some(uri) => uri.has_placeholder(),
         None => with_decoded_stars(text).contains(LINK_SECRET),
     }
+}
+
+/// Returns whether both URIs name the same user in the same vhost of the same broker.
+pub(super) fn is_same_login(edited: &str, stored: &str) -> bool {
+    let both = PlainUri::parse(edited).zip(PlainUri::parse(stored));
+    edited == stored || both.is_some_and(|(edited, stored)| edited.may_keep_secrets_of(&stored))
+}
+
+/// Returns whether the URI has placeholders, or else only passwords that are stored for its login.
+pub(super) fn has_known_passwords(edited: &str, stored: &[&str]) -> bool {
+    let shown = hidden(edited);
+    let is_source = |own: &&str| restored(&shown, &[*own]).as_deref() == Some(edited);
+    has_placeholder(edited) || stored.iter().any(is_source)
+}
+
+/// Returns whether the URI has no host, and plainly means the vhost of its link.
+pub(super) fn is_local(text: &str, vhost: &VhostName) -> bool {
+    PlainUri::parse(text).is_some_and(|uri| {
+        let named = uri.path.strip_prefix('/').unwrap_or_default();
+        let named = named.replace("%2F", "/").replace("%2f", "/");
+        let is_own = named.is_empty() || (named == vhost.as_str() && !named.contains('%'));
+        uri.address.is_empty() && is_own
+    })
 }
 
 /// Replaces the placeholders with the passwords of the first stored URI that may give them.

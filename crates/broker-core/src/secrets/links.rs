@@ -1,5 +1,6 @@
-//! Decides who may read the passwords of a link, and keeps them when a hidden value is put back.
+//! Decides who may read the passwords of a link, and whether an edit keeps them and their author.
 
+use super::link_edit::{LinkEdit, uri_texts};
 use super::values::LINK_SECRET;
 use super::{
     SCHEME_END, UriSecret, contains_token, is_secret_key, is_uri_key, link_uri, uri_secret,
@@ -22,6 +23,8 @@ pub struct LinkEditor {
     pub is_administrator: bool,
     /// Whether another user would be recorded as the same author.
     pub has_namesakes: bool,
+    /// Returns whether the author that a change names may have its link.
+    pub is_valid: fn(&Metadata, &MetadataChange) -> bool,
 }
 
 impl LinkEditor {
@@ -41,8 +44,11 @@ impl LinkEditor {
 
     /// Returns the change with which this user sets a link. Placeholders keep the stored passwords.
     ///
+    /// An edit that only tunes the link keeps its author, unless that author can no longer run it.
+    /// After any other edit, this user is the author.
+    ///
     /// # Errors
-    /// `PasswordPlaceholder` and `UpgradeUnfinished`.
+    /// `PasswordPlaceholder`.
     pub fn set(
         &self,
         metadata: &Metadata,
@@ -54,20 +60,48 @@ impl LinkEditor {
         let stored = metadata.parameter(component, vhost, name);
         let stored = stored.filter(|link| !link.author.is_file());
         let kept = with_stored_passwords(component, name, &value, stored)?;
-        let hides_passwords =
-            kept.is_some() && stored.is_some_and(|link| !self.may_read_passwords(link));
-        if hides_passwords {
-            metadata.check_can_hide_passwords()?;
-        }
-        Ok(MetadataChange::SetParameter {
+        let restored = kept.as_ref().unwrap_or(&value);
+        let change = |author: &ParameterAuthor, hides_passwords| MetadataChange::SetParameter {
             component: component.into(),
             vhost: vhost.clone(),
             name: name.into(),
-            value: kept.unwrap_or(value),
-            author: self.author.clone(),
+            value: restored.clone(),
+            author: author.clone(),
             hides_passwords,
             pauses: false,
-        })
+        };
+        let Some(stored) = stored else {
+            return Ok(change(&self.author, false));
+        };
+        let may_read = self.may_read_passwords(stored);
+        let edit = LinkEdit {
+            before: &self.view(stored),
+            after: if may_read { restored } else { &value },
+        };
+        if edit.borrows_password(vhost) {
+            return Err(placeholder_refusal(component, name));
+        }
+        if edit.only_tunes() && has_active_author(metadata, stored) {
+            let tuned = change(&stored.author, stored.hides_passwords);
+            if (self.is_valid)(metadata, &tuned) {
+                return Ok(tuned);
+            }
+        }
+        Ok(change(&self.author, kept.is_some() && !may_read))
+    }
+}
+
+/// Returns whether the link's author is known, and has not lost the link's vhost.
+fn has_active_author(metadata: &Metadata, link: &Parameter) -> bool {
+    match &link.author {
+        ParameterAuthor::User(user) => metadata.permission(user, &link.vhost).is_some(),
+        other => !other.is_unknown(),
+    }
+}
+
+fn placeholder_refusal(component: &str, name: &str) -> Refusal {
+    Refusal::PasswordPlaceholder {
+        what: format!("{component} '{name}'").into(),
     }
 }
 
@@ -95,9 +129,7 @@ pub(crate) fn with_stored_passwords(
     }
     match stored.and_then(|stored| restored_link(value, &stored.value)) {
         Some(restored) => Ok(Some(restored)),
-        None => Err(Refusal::PasswordPlaceholder {
-            what: format!("{component} '{name}'").into(),
-        }),
+        None => Err(placeholder_refusal(component, name)),
     }
 }
 
@@ -195,10 +227,7 @@ fn restored_setting(key: &str, edited: &PolicyValue, stored: &PolicyValue) -> Op
 
 /// Restores a URI or a list of them. Each prefers the stored URI at its own position.
 fn restored_uris(edited: &PolicyValue, stored: &PolicyValue) -> Option<PolicyValue> {
-    let stored: Vec<&str> = match stored {
-        PolicyValue::List(items) => items.iter().filter_map(PolicyValue::as_text).collect(),
-        single => Vec::from_iter(single.as_text()),
-    };
+    let stored = uri_texts(stored);
     let restore = |(index, uri): (usize, &PolicyValue)| -> Option<PolicyValue> {
         let uri = uri.as_text()?;
         if !link_uri::has_placeholder(uri) {

@@ -23,6 +23,7 @@ fn user(name: &str) -> LinkEditor {
         author: ParameterAuthor::User(UserName::new(name)),
         is_administrator: false,
         has_namesakes: false,
+        is_valid: |_, _| true,
     }
 }
 
@@ -151,11 +152,105 @@ fn a_new_user_with_the_name_of_the_author_reads_nothing() {
     assert!(!reads(&user("ann"), &metadata));
 }
 
+/// Returns metadata with a shovel of the operator.
+fn with_shovel(keys: &Value) -> Metadata {
+    let mut metadata = Metadata::with_all_features();
+    let mut all = definitions(STORED, Value::Null);
+    all["parameters"][0]["value"] = keys.clone();
+    import(&mut metadata, all).unwrap();
+    metadata
+}
+
+/// Lets `editor` change keys of what it sees. Returns whether it is then the author.
+fn edit(editor: &LinkEditor, metadata: &mut Metadata, changes: &Value) -> Result<bool> {
+    let mut keys = json!(editor.view(link(metadata)));
+    let entries = keys.as_object_mut().unwrap();
+    entries.extend(changes.as_object().unwrap().clone());
+    entries.retain(|_, own| !own.is_null());
+    let change = editor.set(metadata, "shovel", &VhostName::new("v"), "s", value(keys))?;
+    metadata.apply(&change)?;
+    Ok(link(metadata).author == editor.author)
+}
+
 #[test]
-fn during_an_upgrade_only_a_reader_can_keep_a_password() {
-    let mut metadata = with_link(Metadata::default(), json!({"user": "ann"}));
-    let refused = set(&user("bob"), &mut metadata, SHOWN);
-    assert_matches!(refused, Err(Refusal::UpgradeUnfinished { .. }));
-    set(&user("ann"), &mut metadata, SHOWN).unwrap();
-    assert!(reads(&user("ann"), &metadata));
+fn a_hidden_password_serves_only_what_it_served_before() {
+    let shovel = |source: &str, destination: &str| json!({"src-uri": source, "src-queue": "a", "dest-uri": destination, "dest-queue": "b"});
+    let (inbound, outbound) = (shovel(STORED, "amqp:///v"), shovel("amqp://", STORED));
+    let (passing, foreign) = (shovel(STORED, STORED), shovel(STORED, "amqp:///w"));
+    let unfixed = json!({"src-uri": "amqp://", "src-queue": "a", "dest-uri": STORED});
+    let upstream = json!({"uri": STORED, "exchange": "x"});
+    let (refused, keeps_author, takes_over) = (None, Some(false), Some(true));
+    #[rustfmt::skip]
+    let rows = [
+        (&passing, json!({}), keeps_author),
+        (&passing, json!({"reconnect-delay": 1, "src-prefetch-count": 1}), keeps_author),
+        (&passing, json!({"src-uri": [format!("{SHOWN}?heartbeat=5")]}), keeps_author),
+        (&upstream, json!({"max-hops": 2}), keeps_author),
+        (&inbound, json!({"src-queue": "c"}), refused),
+        (&inbound, json!({"src-queue": null, "src-exchange": "a"}), refused),
+        (&inbound, json!({"src-queue-args": {"x-dead-letter-exchange": "x"}}), refused),
+        (&inbound, json!({"src-consumer-args": {"x-stream-offset": "first"}}), refused),
+        (&outbound, json!({"dest-queue": "c"}), refused),
+        (&outbound, json!({"publish-properties": {"headers": {"CC": ["c"]}}}), refused),
+        (&upstream, json!({"exchange": null}), refused),
+        (&upstream, json!({"queue": "c"}), refused),
+        // The other end.
+        (&inbound, json!({"dest-queue": "c"}), takes_over),
+        (&outbound, json!({"src-queue": "c"}), takes_over),
+        (&unfixed, json!({"src-queue": "c"}), refused),
+        (&foreign, json!({"dest-uri": "amqp://"}), refused),
+        (&passing, json!({"dest-uri": "amqp://"}), refused),
+        (&passing, json!({"dest-uri": [SHOWN, "amqp://g"]}), refused),
+        (&passing, json!({"src-uri": "amqp://"}), refused),
+        // A right and a wrong guess have the same answer.
+        (&passing, json!({"dest-uri": STORED}), takes_over),
+        (&passing, json!({"dest-uri": "amqp://u:guess@h"}), takes_over),
+        (&inbound, json!({"src-uri": STORED, "src-queue": "c"}), takes_over),
+    ];
+    for (stored, changes, expected) in rows {
+        let found = edit(&user("bob"), &mut with_shovel(stored), &changes);
+        assert_eq!(found.ok(), expected, "{stored} with {changes}");
+    }
+}
+
+#[test]
+fn tuning_keeps_an_author_that_can_still_run_the_link() {
+    let administrator = LinkEditor {
+        is_administrator: true,
+        ..user("root")
+    };
+    let refusing = LinkEditor {
+        is_valid: |_, _| false,
+        ..administrator.clone()
+    };
+    let permitted = json!({"permissions": [
+        {"user": "ann", "vhost": "v", "configure": "", "write": "", "read": ""},
+    ]});
+    let tuning = json!({"reconnect-delay": 1});
+    for (editor, is_permitted, changes, takes_over) in [
+        (&administrator, true, tuning.clone(), false),
+        (&administrator, true, json!({"src-uri": SHOWN}), false),
+        (&administrator, false, tuning.clone(), true),
+        (&refusing, true, tuning, true),
+        (
+            &administrator,
+            true,
+            json!({"src-uri": SHOWN, "src-queue": "c"}),
+            true,
+        ),
+        (
+            &administrator,
+            true,
+            json!({"src-uri": "amqp://u:new@h"}),
+            true,
+        ),
+    ] {
+        let mut metadata = with_link_of_ann();
+        if is_permitted {
+            import(&mut metadata, permitted.clone()).unwrap();
+        }
+        let found = edit(editor, &mut metadata, &changes).unwrap();
+        assert_eq!(found, takes_over, "{changes}");
+        assert_eq!(reads(&user("ann"), &metadata), !takes_over, "{changes}");
+    }
 }

@@ -95,6 +95,7 @@ pub(crate) fn editor(api: &Api, caller: &Caller) -> LinkEditor {
         has_namesakes: matches!(author, ParameterAuthor::External(_)) && external.len() > 1,
         author,
         is_administrator: caller.is_administrator(),
+        is_valid: |metadata, change| bridge::check_parameter(metadata, change).is_ok(),
     }
 }
 
