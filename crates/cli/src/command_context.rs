@@ -111,7 +111,7 @@ impl CommandContext {
 
     /// Builds a client that presents the client certificate, if there is one.
     fn new_client(&self, options: ClientOptions) -> Result<Client> {
-        match (
+        let client = match (
             &self.global_options.tls_cert_file,
             &self.global_options.tls_key_file,
         ) {
@@ -125,7 +125,8 @@ impl CommandContext {
             _ => Err(Failure::usage(
                 "--tls-cert-file and --tls-key-file must be given together",
             )),
-        }
+        }?;
+        Ok(client.with_warnings(|warning| print_error(&format!("warning: {warning}"))))
     }
 
     fn client_options(&self) -> Result<ClientOptions> {

@@ -10,6 +10,9 @@ use crate::rate::{MessageStats, Rate};
 /// closes.
 pub const REASON_HEADER: &str = "x-reason";
 
+/// The response header with a side effect that the request did not ask for, as a sentence.
+pub const WARNING_HEADER: &str = "x-sluicemq-warning";
+
 /// A connection.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -22,10 +22,10 @@ use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, Body, http};
 
-use crate::REASON_HEADER;
 use crate::operator_key::{
     KEY_FILE_ROUTE, KeyFileLocation, OPERATOR_KEY_HEADER, read_operator_key,
 };
+use crate::{REASON_HEADER, WARNING_HEADER};
 use error::error_from_response;
 use tls_config::{client_certificate, ureq_tls_config, verifying_tls};
 use tls_connector::TlsConnector;
@@ -71,6 +71,8 @@ pub struct Client {
     key_file: OnceLock<Option<PathBuf>>,
     /// The reason given to clients whose connections a request closes.
     reason: Option<HeaderValue>,
+    /// Receives the warning of a successful response.
+    on_warning: fn(&str),
 }
 
 fn basic_authorization(user: &str, password: &str) -> String {
@@ -140,6 +142,7 @@ impl Client {
             operator_port: None,
             key_file: OnceLock::new(),
             reason: None,
+            on_warning: |_| {},
         })
     }
 
@@ -187,6 +190,13 @@ impl Client {
     pub fn with_reason(mut self, reason: &str) -> Self {
         let line = reason.replace(|letter: char| letter.is_ascii_control(), " ");
         self.reason = HeaderValue::from_bytes(line.as_bytes()).ok();
+        self
+    }
+
+    /// Passes the warnings of successful responses to `show`.
+    #[must_use]
+    pub fn with_warnings(mut self, show: fn(&str)) -> Self {
+        self.on_warning = show;
         self
     }
 
@@ -316,6 +326,9 @@ impl Client {
         let operator_key = self.operator_key(path)?;
         let sent = self.send_request(method, path, body, operator_key)?;
         if sent.status().is_success() {
+            if let Some(Ok(warning)) = sent.headers().get(WARNING_HEADER).map(HeaderValue::to_str) {
+                (self.on_warning)(warning);
+            }
             return Ok(sent);
         }
         let status = sent.status().as_u16();

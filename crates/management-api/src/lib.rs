@@ -55,7 +55,7 @@ pub use audit::{AUDIT_INCOMPLETE, AuditRecord};
 pub use balance::{MessageBalance, RemovalMeaning};
 pub use client::{
     Channel, ChannelDetails, Connection, ConnectionDetails, Consumer, QueueRef, REASON_HEADER,
-    UserConnection,
+    UserConnection, WARNING_HEADER,
 };
 pub use cluster::{
     Application, AuthAttempts, ChurnRates, ClusterName, Context, ExchangeType, Listener, Memory,

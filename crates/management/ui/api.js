@@ -84,10 +84,20 @@ async function ask(method, path, body, headers) {
   }
 }
 
+/**
+ * Like put, but returns the broker's warning about a side effect, if it has one.
+ * @type {(path: string, body: object) => Promise<string | null>}
+ */
+export const putForWarning = (path, body) => beginWithLogin('PUT', path, JSON.stringify(body))
+  .then((answer) => answer.headers.get('x-sluicemq-warning'))
+  .finally(() => { changes += 1; });
+
 /** Sends and returns the text as it is. */
-export async function askForText(method, path, body, otherHeaders) {
+export const askForText = async (method, path, body, otherHeaders) => textOf(await beginWithLogin(method, path, body, otherHeaders));
+
+async function beginWithLogin(method, path, body, otherHeaders) {
   await renewLogin();
-  return send(method, path, body, { ...otherHeaders, authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' });
+  return begin(path, { method, body, headers: { ...otherHeaders, authorization: sessionStorage.getItem(STORED_LOGIN) ?? '' } });
 }
 
 /** Calls a route that needs no login: with POST if there is a body, and otherwise with GET. */

@@ -1,7 +1,7 @@
 // The forms that add and edit a shovel or an upstream. Each key is either in a field of its own or among the other keys.
 
 /** @import { Field, LinkKind, Named, Table } from '../types.js' */
-import { get, invalid, path, put } from '../api.js';
+import { get, invalid, path, putForWarning } from '../api.js';
 import { withNames } from '../figures.js';
 import { vhostField } from '../vhosts.js';
 import { editButton, formButton, requireNewName } from './form-dialog.js';
@@ -94,8 +94,8 @@ const localUri = (vhost) => `amqp:///${encodeURIComponent(vhost)}`;
 /** @type {(kind: LinkKind, link: Named) => string} */
 const pathOf = ({ component }, { vhost, name }) => path`parameters/${component}/${vhost}/${name}`;
 
-/** @type {(kind: LinkKind, link: Named, value: Table) => Promise<unknown>} */
-const store = (kind, link, value) => put(pathOf(kind, link), { value }).catch((error) => {
+/** @type {(kind: LinkKind, link: Named, value: Table) => Promise<string | null>} */
+const store = (kind, link, value) => putForWarning(pathOf(kind, link), { value }).catch((error) => {
   // A refusal may quote a URI.
   error.message = error.message.replaceAll(/\w+:\/\/\S*/g, withoutCredentials);
   throw error;
@@ -126,6 +126,6 @@ export const editLinkButton = (kind, link) => editButton(withNames`Edit ${kind.n
   async () => /** @type {Table} */ ((await get(pathOf(kind, link))).value),
   (stored) => fieldsOf(kind, stored),
   async (values, stored) => {
-    await store(kind, link, definitionOf(kind, link.vhost, values, stored));
-    return { notice: withNames`${sentence(kind.noun)} ${link.name} saved` };
+    const warning = await store(kind, link, definitionOf(kind, link.vhost, values, stored));
+    return { notice: withNames`${sentence(kind.noun)} ${link.name} saved` + (warning ? `. ${sentence(warning)}` : '') };
   });
