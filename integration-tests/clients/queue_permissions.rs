@@ -244,6 +244,42 @@ fn every_way_needs_read_on_the_queue_and_write_on_the_exchange() {
 }
 
 #[test]
+fn every_declaration_needs_the_topic_permission_for_its_key() {
+    own_broker(|| {
+        let broker = start();
+        let attempt = |queue: &str| Attempt {
+            broker: &broker,
+            user: TENANT,
+            queue: queue.to_owned(),
+            exchange: "t.topic",
+        };
+        for (key, expected) in [("payout.approve", false), ("t.dead", true)] {
+            let arguments = json!({DLX: "t.topic", KEY: key});
+            let by_http = attempt("t.http");
+            let body = json!({"durable": true, "arguments": arguments});
+            assert_eq!(
+                by_http.is_allowed("PUT", &by_http.path(""), &body),
+                expected
+            );
+
+            let by_files = attempt("t.files");
+            let mut definitions = by_files.definitions();
+            definitions["queues"][0]["arguments"] = arguments;
+            let files = json!({"objects": {"name": "t", "definitions": definitions}});
+            let is_applied = by_files.is_allowed("POST", "/api/policy-files/apply", &files);
+            assert_eq!(is_applied, expected);
+        }
+        // A key that is no text is routed too.
+        let login = Login::of(TENANT, TENANT);
+        let channel = Connection::open_as(broker.address(), &login).channel(1);
+        let key = integration_tests::Value::Text(b"payout.\xff".to_vec());
+        let spec = QueueSpec::durable("t.amqp").argument(DLX, "t.topic");
+        let close = channel.refused(&queue_declare(&spec.argument(KEY, key)));
+        assert_eq!(close.code, 403, "{}", close.text);
+    });
+}
+
+#[test]
 fn a_change_of_an_existing_route_or_limit_needs_only_what_it_adds() {
     own_broker(|| {
         let broker = start();

@@ -11,6 +11,7 @@ use amqp::Table;
 use smallvec::SmallVec;
 
 pub use self::queue_settings::{ChosenSettings, SettingsAccess};
+use crate::arguments::{DEAD_LETTER_EXCHANGE, DEAD_LETTER_ROUTING_KEY};
 use crate::exchange::{ALTERNATE_EXCHANGE, ExchangeKind};
 use crate::metadata::{Destination, EVENT_EXCHANGE, Metadata};
 use crate::names::{UserName, VhostName};
@@ -41,6 +42,11 @@ pub fn intended_tag(tag: &str) -> Option<String> {
 pub fn has_monitoring_tag(tags: &[Box<str>]) -> bool {
     tags.iter()
         .any(|tag| matches!(&**tag, "monitoring" | "administrator"))
+}
+
+/// Returns whether a name would act as a wildcard if it were put into a binding key.
+pub fn has_wildcard_word(name: &str) -> bool {
+    name.split('.').any(|word| matches!(word, "*" | "#"))
 }
 
 /// An operation that requires permissions, with the names of the resources that it affects.
@@ -190,6 +196,20 @@ impl<'a> Operation<'a> {
         }
     }
 
+    /// Returns the exchange and the key that a declaration gives its dead letters. The user's topic
+    /// permission must let it publish with that key.
+    // rabbitmq: dead letters that keep their own key need no topic permission
+    pub fn dead_letter_route(&self) -> Option<(&'a str, &'a [u8])> {
+        let Operation::QueueDeclare { arguments, .. } = *self else {
+            return None;
+        };
+        let exchange = arguments.get(DEAD_LETTER_EXCHANGE)?.as_str()?;
+        Some((
+            exchange,
+            arguments.get(DEAD_LETTER_ROUTING_KEY)?.as_bytes()?,
+        ))
+    }
+
     /// Returns what this declaration amounts to if its object exists. A user who may do only that is
     /// answered from the metadata, because a proposal would create an object that was deleted meanwhile.
     // rabbitmq: the permissions for an alternate or a dead-letter exchange are checked only at the creation
@@ -228,7 +248,7 @@ impl Metadata {
     /// Checks that a user may perform an operation in a vhost.
     ///
     /// # Errors
-    /// `AccessRefused`, which names the first missing permission.
+    /// `AccessRefused`, which names the first missing permission, and `TopicAccessRefused`.
     pub fn check_access(
         &self,
         user: &UserName,
@@ -237,7 +257,12 @@ impl Metadata {
     ) -> Result<()> {
         Self::check_access_by(user, vhost, operation, |need| {
             self.has_permission(user, vhost, need)
-        })
+        })?;
+        operation
+            .dead_letter_route()
+            .map_or(Ok(()), |(exchange, key)| {
+                self.check_topic_access(user, vhost, exchange, key, Permission::Write)
+            })
     }
 
     fn check_access_by(

@@ -6,6 +6,7 @@ use super::record::{PermissionRecord, TopicPermissionRecord};
 use super::{Metadata, UserPermissions};
 use crate::names::{ExchangeName, UserName, VhostName};
 use crate::pattern::Pattern;
+use crate::permission::has_wildcard_word;
 use crate::refusal::{Refusal, Result};
 
 /// The variables that topic permission patterns may contain.
@@ -123,10 +124,17 @@ impl Metadata {
         read: &str,
     ) -> Result<TopicPermissionRecord> {
         self.check_user_and_vhost(user, vhost)?;
-        Ok(TopicPermissionRecord {
-            write: compile_topic(write, user, vhost)?,
-            read: compile_topic(read, user, vhost)?,
-        })
+        let write = compile_topic(write, user, vhost)?;
+        let mut keys = compile_topic(read, user, vhost)?;
+        // rabbitmq: a name that would be a wildcard in a binding key permits no binding
+        let is_wildcard =
+            |variable: &str, name: &str| read.contains(variable) && has_wildcard_word(name);
+        if is_wildcard(USERNAME_VARIABLE, user.as_str())
+            || is_wildcard(VHOST_VARIABLE, vhost.as_str())
+        {
+            keys = expanded(&keys, "")?;
+        }
+        Ok(TopicPermissionRecord { write, read: keys })
     }
 
     pub(super) fn set_topic_permission(
@@ -243,13 +251,18 @@ fn compile_topic(text: &str, user: &UserName, vhost: &VhostName) -> Result<Patte
     if !text.contains(USERNAME_VARIABLE) && !text.contains(VHOST_VARIABLE) {
         return Ok(pattern);
     }
-    let expanded = text
+    let replaced = text
         .replace(USERNAME_VARIABLE, &escaped(user.as_str()))
         .replace(VHOST_VARIABLE, &escaped(vhost.as_str()));
+    expanded(&pattern, &replaced)
+}
+
+/// Returns a pattern that is shown like `pattern`, and matches like `text`.
+fn expanded(pattern: &Pattern, text: &str) -> Result<Pattern> {
     pattern
-        .with_expanded(&expanded)
+        .with_expanded(text)
         .map_err(|error| Refusal::InvalidPattern {
-            pattern: text.into(),
+            pattern: pattern.as_str().into(),
             problem: error.problem,
         })
 }

@@ -12,7 +12,7 @@ impl Metadata {
     /// Like [`Metadata::check_access`], with the answers of `allows`.
     ///
     /// # Errors
-    /// `AccessRefused`, which names the first missing permission.
+    /// `AccessRefused`, which names the first missing permission, and `TopicAccessRefused`.
     pub fn check_granted_access(
         &self,
         user: &UserName,
@@ -20,7 +20,10 @@ impl Metadata {
         operation: &Operation<'_>,
         allows: impl Fn(&AccessRequest<'_>) -> bool,
     ) -> Result<()> {
-        Self::check_access_by(user, vhost, operation, |need| allows(&request(vhost, need)))
+        Self::check_access_by(user, vhost, operation, |need| allows(&request(vhost, need)))?;
+        operation.dead_letter_route().map_or(Ok(()), |route| {
+            self.check_granted_topic_access(user, vhost, route, Permission::Write, &allows)
+        })
     }
 
     /// Returns what [`Metadata::check_granted_access`] may ask, in its order. A passive declaration
@@ -34,6 +37,10 @@ impl Metadata {
         for need in operation.required_permissions() {
             let alternatives = need.alternatives(operation);
             requests.extend(alternatives.map(|need| request(vhost, need).to_static()));
+        }
+        if let Some((exchange, key)) = operation.dead_letter_route() {
+            let request = self.topic_request(vhost, exchange, key, Permission::Write);
+            requests.extend(request.map(|request| request.to_static()));
         }
         requests
     }

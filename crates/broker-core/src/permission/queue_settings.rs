@@ -44,7 +44,7 @@ impl<'a> ChosenSettings<'a> {
     /// Returns what the settings let their user read and write.
     pub fn access(self) -> SettingsAccess<'a> {
         match self {
-            // rabbitmq: a declaration is checked for its dead-letter exchange, but not for its key
+            // The key may be any bytes, so `Operation::dead_letter_route` has it.
             Self::Declared(arguments) => {
                 let exchange = arguments.get(DEAD_LETTER_EXCHANGE).and_then(Value::as_str);
                 SettingsAccess {

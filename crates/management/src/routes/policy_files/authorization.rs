@@ -319,7 +319,15 @@ async fn authorize_change(
         ),
         C::DeclareQueue(wanted) => {
             let (queue, arguments) = (wanted.queue.as_str(), &wanted.arguments);
-            (&wanted.vhost, Operation::QueueDeclare { queue, arguments })
+            let declare = Operation::QueueDeclare { queue, arguments };
+            if let Some((exchange, key)) = declare.dead_letter_route() {
+                let key = String::from_utf8_lossy(key);
+                // The exchange may be new, as for a binding.
+                caller
+                    .authorize_key_in(|| after, &wanted.vhost, exchange, &key, Permission::Write)
+                    .await?;
+            }
+            (&wanted.vhost, declare)
         }
         C::RemoveQueue { queue, .. } => {
             let Some(record) = api.broker().metadata().queue_by_id(*queue).cloned() else {
