@@ -68,6 +68,18 @@ impl Input {
     }
 }
 
+impl Diagnosis {
+    /// Puts the most severe risks first, and keeps the order within each grade.
+    pub fn sort(&mut self) {
+        let rank = |risk: &Risk| GRADES.iter().position(|grade| *grade == risk.grade);
+        self.risks.sort_by_key(rank);
+    }
+}
+
+/// The next step for an account that has the password `guest`.
+pub const REPLACE_GUEST: &str = "change its password, or move its clients to another user before \
+    you delete it, which closes their connections; see sluicectl list connections";
+
 /// The API responses that the checks examine.
 #[derive(Debug, Default)]
 pub struct BrokerSnapshot {
@@ -81,7 +93,7 @@ pub struct BrokerSnapshot {
     pub queues: Value,
     /// The number of all queues that the user may see.
     pub queue_count: u64,
-    /// Whether the user is the stored user `guest`.
+    /// Whether the user is the stored user `guest` of a broker that checks no passwords itself.
     pub is_guest: bool,
     /// What could not be read, and why.
     pub unavailable: Vec<(Input, String)>,
@@ -136,8 +148,9 @@ impl BrokerSnapshot {
         self.check_security(&mut add);
         check_length_limits(&self.queues, &mut add);
         self.report_skipped(&mut add);
-        risks.sort_by_key(|risk| GRADES.iter().position(|grade| *grade == risk.grade));
-        Diagnosis { risks }
+        let mut diagnosis = Diagnosis { risks };
+        diagnosis.sort();
+        diagnosis
     }
 
     fn report_skipped(&self, add: &mut impl FnMut(&str, String, &str)) {
@@ -173,12 +186,7 @@ impl BrokerSnapshot {
     fn check_security(&self, add: &mut impl FnMut(&str, String, &str)) {
         if self.is_guest {
             let what = "user guest exists and may still have its default password";
-            add(
-                Risk::HINT,
-                what.into(),
-                "change its password, or move its clients to another user before you delete it, \
-                 which closes their connections; see sluicectl list connections",
-            );
+            add(Risk::HINT, what.into(), REPLACE_GUEST);
         }
         let listeners = || items(&self.listeners);
         let is_open = |listener: &&Value| {

@@ -16,6 +16,7 @@ mod blocked_workers;
 mod bottleneck;
 pub(crate) mod declarations;
 mod failures;
+mod guest_passwords;
 mod holding;
 pub(crate) mod incidents;
 pub(crate) mod problems;

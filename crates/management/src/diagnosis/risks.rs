@@ -15,8 +15,8 @@ use management_api::text::shell_quoted;
 use management_api::{Diagnosis, Listener, Risk};
 use serde_json::Value;
 
-use super::incidents;
 use super::problems::cluster_list;
+use super::{guest_passwords, incidents};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::cluster::peers::ProblemFilter;
@@ -40,14 +40,13 @@ pub(crate) async fn diagnose(
     let problems = cluster_list(&api, filter, PROBLEMS_MAX);
     let (problems, ()) = futures::future::join(problems, incidents::refresh(&api)).await;
     let problems = problems?;
+    let guest_passwords = guest_passwords::risks(&api).await;
     run_blocking(move || {
         let (queues, queue_count) = longest_queues(&api, &caller);
-        let is_stored = api.broker().metadata().user(&caller.user).is_some();
         let mut seen = BrokerSnapshot {
             problems: Some(problems),
             queues,
             queue_count,
-            is_guest: is_stored && caller.user.as_str() == "guest",
             ..BrokerSnapshot::default()
         };
         match nodes {
@@ -63,6 +62,8 @@ pub(crate) async fn diagnose(
         let mut diagnosis = seen.diagnose();
         let timeouts = incidents::timeout_risks(&api, &caller);
         insert_before_hints(&mut diagnosis.risks, timeouts);
+        diagnosis.risks.extend(guest_passwords);
+        diagnosis.sort();
         if caller.is_administrator() {
             add_uncheckable_hashes(&api, &mut diagnosis.risks);
         }

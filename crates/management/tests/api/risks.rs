@@ -43,3 +43,30 @@ async fn an_administrator_is_told_of_users_whose_hash_cannot_be_checked() {
     let after = admin.get("/api/diagnosis").await.expect_status(200).text;
     assert!(!after.contains("change_password"), "{after}");
 }
+
+#[tokio::test]
+async fn every_user_is_told_of_every_account_with_the_password_guest() {
+    let server = TestServer::start().await;
+    let admin = server.admin();
+    let users = json!({"users": [
+        {"name": "deploy", "password": "guest", "tags": ""},
+        {"name": "careful", "password": "guest2", "tags": ""},
+        {"name": "certificate", "password_hash": "", "tags": ""},
+    ]});
+    admin.post_json("/api/definitions", users).await;
+    let user = server.add_user("ann", "management").await;
+    for asking in [&admin, &user] {
+        let found = asking.get("/api/diagnosis").await.expect_status(200).text;
+        assert!(found.contains("user guest exists"), "{found}");
+        assert!(found.contains("user deploy exists"), "{found}");
+        assert_eq!(
+            found.matches("has the password guest").count(),
+            2,
+            "{found}"
+        );
+    }
+    let changed = json!({"password": "other", "tags": "administrator"});
+    admin.update("/api/users/guest", changed).await;
+    let found = user.get("/api/diagnosis").await.expect_status(200).text;
+    assert!(!found.contains("user guest exists"), "{found}");
+}
