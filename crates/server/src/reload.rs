@@ -330,9 +330,7 @@ impl<'a> Reloader<'a> {
     }
 
     fn apply_configuration(&mut self, loaded: LoadedSettings) {
-        let emptied = self
-            .blank_files
-            .check_configuration(&self.settings, &loaded);
+        let emptied = self.blank_files.check_configuration(&loaded);
         if !emptied.is_empty() {
             return self.report_configuration_errors(emptied.into_iter());
         }

@@ -30,23 +30,8 @@ impl BlankFiles {
         &self.blank_configuration
     }
 
-    /// Returns an error for each file of the configuration that has become blank, if policies or
-    /// links would then come from elsewhere than with `current`.
-    pub(super) fn check_configuration(
-        &self,
-        current: &Settings,
-        loaded: &LoadedSettings,
-    ) -> Vec<String> {
-        let new = &loaded.settings;
-        if (&new.policies.path, &new.shovels, &new.federation)
-            == (
-                &current.policies.path,
-                &current.shovels,
-                &current.federation,
-            )
-        {
-            return Vec::new();
-        }
+    /// Returns an error for each file of the configuration that has become blank.
+    pub(super) fn check_configuration(&self, loaded: &LoadedSettings) -> Vec<String> {
         let blank = loaded.blank_files.iter();
         blank
             .filter(|file| self.configuration.contains(&file.path))

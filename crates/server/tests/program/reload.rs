@@ -457,6 +457,48 @@ fn an_emptied_file_removes_nothing_in_a_reload_or_a_restart() {
 }
 
 #[test]
+fn a_configuration_that_has_become_blank_changes_nothing_and_is_reported() {
+    let dir = temp_dir();
+    fs::create_dir(dir.path().join("conf.d")).expect("a directory");
+    let files = [
+        ("broker.yaml", "limits: {heartbeat: 7s}\n"),
+        ("conf.d/own.yaml", "auth: {mechanisms: [PLAIN]}\n"),
+    ];
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("written");
+    for (name, text) in files {
+        write(name, text);
+    }
+    let (_program, management) = start_in(dir.path());
+    let reload = || http(management, "POST", "/api/reload", "");
+    let settings = || json(management, "/api/config/effective");
+    let before = settings();
+    for (name, text) in files {
+        for blank in [
+            "",
+            " \n\n",
+            "# nothing\n",
+            "\u{feff}",
+            "\u{feff}# nothing",
+            "---\n",
+        ] {
+            write(name, blank);
+            let (status, answer) = reload();
+            assert_eq!(status, 400, "{name} {blank:?}: {answer}");
+            assert!(
+                answer.contains(&format!("{name}: the file is empty")),
+                "{answer}"
+            );
+            assert_eq!(settings(), before, "{name} {blank:?}");
+        }
+        write(name, text);
+        assert!(reload().0 < 300);
+    }
+    write("broker.yaml", "{}");
+    assert!(reload().0 < 300);
+    assert_ne!(settings(), before);
+}
+
+#[test]
 fn files_that_were_always_blank_stop_neither_a_start_nor_a_removal() {
     let dir = temp_dir();
     let at = |name: &str| dir.path().join(name);
