@@ -110,9 +110,13 @@ def rabbitmq_service(engine, image, folder):
 def first_login(engine, image, folder):
     """The image creates only the user that was asked for, and follows rabbitmq.conf about guest."""
     unnamed = ["-e", "RABBITMQ_DEFAULT_USER=", "-e", "RABBITMQ_DEFAULT_PASS="]
-    shared = [*unnamed, "-e", "RABBITMQ_USERNAME=app", "-e", "RABBITMQ_PASSWORD=pw"]
-    for mount, user, password in [([], "guest", "guest"), (["-v", "/bitnami"], "app", "pw")]:
-        with running(engine, image, *shared, *mount) as container:
+    shared = [*unnamed, "-e", "RABBITMQ_PASSWORD=pw"]
+    for options, user, password in [
+        ([], "guest", "guest"),
+        (["-e", "RABBITMQ_USERNAME=app"], "app", "pw"),
+        (["-v", "/bitnami"], "user", "pw"),
+    ]:
+        with running(engine, image, *shared, *options) as container:
             users = api(published_port(engine, container, 15672), "/users", user, password)
             assert [found["name"] for found in users] == [user], users
 

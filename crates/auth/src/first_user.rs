@@ -27,6 +27,8 @@ pub struct FirstUser {
     /// Whether the user name came from the environment. Such a user is created even if other users
     /// exist.
     pub is_explicit: bool,
+    /// Whether this user only takes the place of `guest`, so that a user of the policy files replaces it.
+    pub is_fallback: bool,
 }
 
 impl std::fmt::Debug for FirstUser {
@@ -104,6 +106,7 @@ impl FirstUser {
         let user = value(USER)?;
         Ok(Self {
             is_explicit: self.is_explicit || user.is_some(),
+            is_fallback: self.is_fallback,
             user: user.unwrap_or(self.user),
             password: value(PASSWORD)?.unwrap_or(self.password),
             vhost: value(VHOST)?.unwrap_or(self.vhost),
@@ -144,6 +147,7 @@ mod tests {
             password: text("guest"),
             vhost: text("/"),
             is_explicit: false,
+            is_fallback: false,
         }
     }
 

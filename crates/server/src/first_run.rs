@@ -79,7 +79,8 @@ pub(crate) fn is_left_to_policy_files(
     first: &FirstUser,
     path: Option<&Path>,
 ) -> bool {
-    let path = path.filter(|_| is_default_guest(first) && awaits_first_user(&broker.metadata()));
+    let is_replaceable = first.is_fallback || is_default_guest(first);
+    let path = path.filter(|_| is_replaceable && awaits_first_user(&broker.metadata()));
     path.is_some_and(|path| match settings::load_policies(path) {
         Ok(mut files) => files.read_passwords().is_err() || files.state.has_login(),
         Err(_) => true,
@@ -310,6 +311,7 @@ mod tests {
             password: "secret".to_owned(),
             vhost: "shop".to_owned(),
             is_explicit: false,
+            is_fallback: false,
         };
         let missing = missing_changes(metadata, &first, &Auth::default(), &[]);
         for change in missing.iter().take(changes_max) {
@@ -337,6 +339,7 @@ mod tests {
             password: GUEST.to_owned(),
             vhost: "/".to_owned(),
             is_explicit: false,
+            is_fallback: false,
         };
         if is_default_guest(&first) && awaits_first_user(metadata) {
             metadata.apply(&consent(node)).unwrap();

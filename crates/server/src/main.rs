@@ -103,7 +103,8 @@ fn start(options: &Options) -> Result<(), Failure> {
     if !errors.is_empty() {
         return Err(Failure::UnsupportedSecurity(errors));
     }
-    let first_user = wiring::first_user(&loaded.settings, |name| std::env::var(name).ok())?;
+    let mut first_user = wiring::first_user(&loaded.settings, |name| std::env::var(name).ok())?;
+    first_user.is_fallback = loaded.has_fallback_login;
     let level = logging::start(&loaded.settings.log)?;
     let open_files_max = platform::raise_open_files_limit();
     tracing::debug!(open_files_max, "open files limit");

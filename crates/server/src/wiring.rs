@@ -41,6 +41,7 @@ pub(crate) fn first_user(
         password: auth.default_password.reveal().to_owned(),
         vhost: auth.default_vhost.clone(),
         is_explicit: false,
+        is_fallback: false,
     };
     first.with_environment_overrides(variable)
 }

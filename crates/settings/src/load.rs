@@ -93,6 +93,8 @@ pub struct LoadedSettings {
     pub unknown_variables: Vec<String>,
     /// Unsupported settings in RabbitMQ's other files and variables, such as `advanced.config`.
     pub other_findings: Vec<Finding>,
+    /// Whether `RABBITMQ_USERNAME` names the first user only because no setting does.
+    pub has_fallback_login: bool,
 }
 
 impl LoadedSettings {
@@ -185,6 +187,7 @@ pub fn load(sources: &Sources) -> Result<LoadedSettings, SettingsError> {
         rabbitmq_conf: rabbitmq.lines,
         unknown_variables: rabbitmq.unknown_variables,
         other_findings: rabbitmq.findings,
+        has_fallback_login: rabbitmq.has_fallback_login,
     })
 }
 

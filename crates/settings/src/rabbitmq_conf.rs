@@ -51,6 +51,7 @@ pub(crate) struct RabbitMqConfig {
     pub(crate) blank_files: Vec<BlankFile>,
     pub(crate) lines: Vec<ConfLine>,
     pub(crate) findings: Vec<Finding>,
+    pub(crate) has_fallback_login: bool,
     pub(crate) unknown_variables: Vec<String>,
     /// For keys that an entry depends on: the error, in RabbitMQ's terms, if no source sets them.
     pub(crate) required: Vec<(&'static str, Diagnostic)>,
@@ -85,7 +86,9 @@ pub(crate) fn read(
     oauth2::translate_switches(&mut translation);
     let (mut layers, lines, required) = translation.finish(keys, errors);
 
-    let unknown_variables = environment.finish(keys, &mut layers, &mut report, errors);
+    let has_fallback_login = environment.has_fallback_login([layers.as_slice(), later]);
+    let unknown_variables =
+        environment.finish(keys, has_fallback_login, &mut layers, &mut report, errors);
     RabbitMqConfig {
         layers,
         files,
@@ -93,6 +96,7 @@ pub(crate) fn read(
         lines,
         findings: report.findings,
         unknown_variables,
+        has_fallback_login,
         required,
         ignored: report.ignored,
         login,

@@ -235,14 +235,28 @@ fn a_first_user_that_cannot_be_read_stops_the_start() {
 }
 
 #[test]
-fn an_applications_variables_create_no_user() {
-    let dir = temp_dir();
-    let mut shared = configured(dir.path(), "");
-    shared.env("RABBITMQ_USERNAME", "app");
-    shared.env("RABBITMQ_PASSWORD", "pw");
-    let mut program = BrokerProcess::spawn(shared);
-    let api = program.listens("management");
-    assert_eq!(http(api, "GET", "/api/users/app", "").0, 404);
+fn a_name_with_a_password_replaces_guest_but_not_a_user_of_the_policy_files() {
+    const LOGIN: &str = "YXBwOnB3";
+    for has_policy_file in [false, true] {
+        let dir = temp_dir();
+        let mut shared = configured(dir.path(), "");
+        shared.env("RABBITMQ_USERNAME", "app");
+        shared.env("RABBITMQ_PASSWORD", "pw");
+        if has_policy_file {
+            let file = dir.path().join("users.yaml");
+            let users = "users: [{name: app, password_env: RABBITMQ_PASSWORD, tags: [management]}]";
+            fs::write(&file, users).expect("written");
+            shared.env("SLUICEMQ__POLICIES__PATH", file);
+        }
+        let mut program = BrokerProcess::spawn(shared);
+        let api = program.listens("management");
+        let (_, me) = until(
+            || http_as(LOGIN, api, "GET", "/api/whoami", ""),
+            |(status, _)| *status == 200,
+        );
+        assert_eq!(me.contains("administrator"), !has_policy_file, "{me}");
+        assert_eq!(http(api, "GET", "/api/whoami", "").0, 401);
+    }
 }
 
 #[test]

@@ -81,7 +81,8 @@ impl<'a> Environment<'a> {
         for (name, value) in variables {
             let Some(name) = name.to_str() else { continue };
             let Some(value) = value.to_str() else {
-                if FIRST_USER.contains(&name.trim_suffix("_FILE")) {
+                let plain = name.trim_suffix("_FILE");
+                if FIRST_USER.contains(&plain) || BITNAMI_LOGIN.contains(&plain) {
                     let why = "the value is not valid UTF-8; set it to a text".to_owned();
                     errors.push(Diagnostic {
                         origin: ConfigOrigin::Variable(name.to_owned()),
@@ -122,12 +123,22 @@ impl<'a> Environment<'a> {
         }
     }
 
-    /// Returns whether Bitnami's variables give the first login. RabbitMQ's image ignores them, so
+    /// Returns whether Bitnami's variables override the first login. RabbitMQ's image ignores them, so
     /// they need another sign of Bitnami, and yield to the password variable of that image.
     fn has_bitnami_login(&self) -> bool {
         self.has_sign_of_bitnami
             && BITNAMI_LOGIN.iter().any(|name| self.has(name))
             && !self.has("RABBITMQ_DEFAULT_PASS")
+    }
+
+    /// Returns whether `RABBITMQ_USERNAME` and `RABBITMQ_PASSWORD` take the place of `guest`, because
+    /// both are set, and neither another variable nor one of `layers` describes the first user.
+    pub(super) fn has_fallback_login(&self, layers: [&[Layer]; 2]) -> bool {
+        let is_set = |key: &&str| layers.iter().any(|own| last_value(own, key).is_some());
+        let others = self.login_variables();
+        BITNAMI_LOGIN.iter().all(|name| self.has(name))
+            && !(self.has_bitnami_login() || others.has_user || others.has_password)
+            && ![DEFAULT_USER, DEFAULT_PASSWORD].iter().any(is_set)
     }
 
     /// Returns the settings on Erlang's command line, under their names in `rabbitmq.conf`.
@@ -177,12 +188,13 @@ impl<'a> Environment<'a> {
     pub(super) fn finish(
         self,
         keys: &Keys,
+        has_fallback_login: bool,
         layers: &mut Vec<Layer>,
         report: &mut ConfReport,
         errors: &mut Vec<Diagnostic>,
     ) -> Vec<String> {
         let mut unknown = Vec::new();
-        let is_bitnami = self.has_bitnami_login();
+        let is_bitnami = has_fallback_login || self.has_bitnami_login();
         for (name, value) in self.unused {
             let plain = name.trim_suffix("_FILE");
             let key = match plain {

@@ -38,10 +38,9 @@ fn bitnamis_variables_replace_guest() {
 }
 
 #[test]
-fn bitnamis_login_needs_another_sign_of_bitnami() {
+fn a_password_without_a_name_needs_another_sign_of_bitnami() {
     for (name, value, user) in [
         ("RABBITMQ_HOST", "rabbitmq", "guest"),
-        ("RABBITMQ_USERNAME", "app", "guest"),
         ("RABBITMQ_ERL_COOKIE", "cookie", "user"),
         ("RABBITMQ_LOGS", "/opt/bitnami/rabbitmq/var/log", "user"),
         ("BITNAMI_APP_NAME", "rabbitmq", "user"),
@@ -50,6 +49,30 @@ fn bitnamis_login_needs_another_sign_of_bitnami() {
         let auth = setup.variable(name, value).loaded().settings.auth;
         assert_eq!(auth.default_user, user, "{name}");
         assert_eq!(auth.default_password.reveal() == "pw", user == "user");
+    }
+}
+
+#[test]
+fn a_name_with_a_password_replaces_guest_unless_something_else_names_the_first_user() {
+    for (lines, name, user, password) in [
+        ("", "RABBITMQ_HOST", "app", "pw"),
+        ("default_user = ann", "RABBITMQ_HOST", "ann", "guest"),
+        ("default_user = guest", "RABBITMQ_HOST", "guest", "guest"),
+        ("default_pass = own", "RABBITMQ_HOST", "guest", "own"),
+        ("", "SLUICEMQ__AUTH__DEFAULT_USER", "other", "guest"),
+        ("", "SLUICEMQ__AUTH__DEFAULT_PASSWORD", "guest", "other"),
+        // The program applies these two itself.
+        ("", "RABBITMQ_DEFAULT_USER", "guest", "guest"),
+        ("", "RABBITMQ_DEFAULT_PASS", "guest", "guest"),
+    ] {
+        let setup = conf(lines)
+            .variable("RABBITMQ_USERNAME", "app")
+            .variable("RABBITMQ_PASSWORD", "pw");
+        let loaded = setup.variable(name, "other").loaded();
+        let auth = &loaded.settings.auth;
+        let found = (auth.default_user.as_str(), auth.default_password.reveal());
+        assert_eq!(found, (user, password), "{lines} {name}");
+        assert_eq!(loaded.has_fallback_login, user == "app");
     }
 }
 
