@@ -45,7 +45,8 @@ clusterDomain: cluster.local
 auth:
   # The administrator that the first start creates. Later changes do not alter the stored user.
   username: user
-  # If empty, the first installation generates a password and upgrades keep it.
+  # If empty, the first installation generates a password and upgrades keep it. The password guest
+  # needs service.type ClusterIP.
   password: ""
   # An existing Secret that holds the password, and the password's key in it. Use existing Secrets
   # with Argo CD or `helm template`, which cannot read back what was generated earlier.

@@ -65,23 +65,10 @@ chart, the maps on the way may be missing or of another type.
 {{- include "sluicemq.text" $value -}}
 {{- end -}}
 
-{{/* Not empty if the chart turns policies.start_with_last_good on. A value in the configuration wins. */}}
-{{- define "sluicemq.startsWithLastGood" -}}
-{{- include "sluicemq.isUnset" (list . "policies" "start_with_last_good") -}}
-{{- end -}}
-
 {{/* Not empty if the configuration leaves a key to the chart; takes (list ROOT SECTION KEY). */}}
 {{- define "sluicemq.isUnset" -}}
 {{- $section := get ((first .).Values.configuration | default dict) (index . 1) -}}
 {{- if not (and (kindIs "map" $section) (hasKey $section (index . 2))) -}}
-true
-{{- end -}}
-{{- end -}}
-
-{{/* As sluicemq.isUnset, for a key that an image of 0.5.0 would refuse. The tag must show a later release. */}}
-{{- define "sluicemq.maySet" -}}
-{{- $tag := include "sluicemq.text" (first .).Values.image.tag -}}
-{{- if and (include "sluicemq.isUnset" .) (regexMatch "^v?([1-9][0-9]*\\.[0-9]+|0\\.([6-9]|[1-9][0-9]+))\\.[0-9]" $tag) -}}
 true
 {{- end -}}
 {{- end -}}

@@ -9,6 +9,14 @@
 {{- $given := include "sluicemq.credential" (list "auth.erlangCookie" $auth.erlangCookie) }}
 {{- $entries = append $entries (dict "key" $auth.existingSecretErlangKey "given" $given "length" 48) }}
 {{- end }}
+{{- if include "sluicemq.isExternal" . }}
+{{- $secret := lookup "v1" "Secret" .Release.Namespace (include "sluicemq.text" ($auth.existingPasswordSecret | default $name)) }}
+{{- $stored := get ($secret.data | default dict) (include "sluicemq.text" $auth.existingSecretPasswordKey) | b64dec }}
+{{- $given := include "sluicemq.text" $auth.password }}
+{{- if or (eq $given "guest") (and (eq $stored "guest") (or $auth.existingPasswordSecret (not $given))) }}
+{{- fail (printf "a Service of type %s would offer the password guest to other networks; choose another auth.password, and give it to an existing user with `sluicectl change_password`, or use service.type ClusterIP" .Values.service.type) }}
+{{- end }}
+{{- end }}
 {{- $previous := include "sluicemq.credential" (list "auth.previousErlangCookie" $auth.previousErlangCookie) }}
 {{- if and $auth.existingSecretPreviousErlangKey (or $previous (not $auth.existingErlangSecret)) }}
 {{- fail "auth.existingSecretPreviousErlangKey names a key of auth.existingErlangSecret; set that, or use only auth.previousErlangCookie" }}

@@ -264,13 +264,10 @@ spec:
             - {name: SLUICECTL_URL, value: "http://127.0.0.1:{{ $ports.manager }}{{ include "sluicemq.pathPrefix" . }}"}
             - {name: SLUICECTL_HEALTH_URL, value: "http://127.0.0.1:{{ $ports.metrics }}"}
             - {name: SLUICEMQ__POLICIES__PATH, value: /etc/sluicemq-policies}
-            {{- if include "sluicemq.startsWithLastGood" . }}
-            - {name: SLUICEMQ__POLICIES__START_WITH_LAST_GOOD, value: "true"}
-            {{- end }}
-            {{- if include "sluicemq.maySet" (list . "management" "metrics_trusted_networks") }}
+            {{- if include "sluicemq.isUnset" (list . "management" "metrics_trusted_networks") }}
             - {name: SLUICEMQ__MANAGEMENT__METRICS_TRUSTED_NETWORKS, value: {{ include "sluicemq.metricsTrustedNetworks" . | quote }}}
             {{- end }}
-            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.maySet" (list . "auth" "guest_from_private_networks")) }}
+            {{- if and (eq (toString $auth.password) "guest") (include "sluicemq.isUnset" (list . "auth" "guest_from_private_networks")) }}
             - {name: SLUICEMQ__AUTH__GUEST_FROM_PRIVATE_NETWORKS, value: "true"}
             {{- end }}
             {{- if $auth.tls.enabled }}
