@@ -185,19 +185,15 @@ impl Broker {
 
     /// Returns what this node knows about the consumers of one of its channels.
     pub fn consumers_on(&self, channel: &ChannelView) -> Vec<ConsumerSnapshot> {
-        let (node, state) = (self.node(), channel.state());
-        let ids = node.engine.channel_consumers(state);
-        let mut queues = state.deliveries.lock().queues.to_vec();
-        if let Some(replication) = node.replication.as_deref() {
-            queues.extend(replication.leader_client.attachments().queues_of(state));
-        }
+        let consumers = self.node().engine.channel_consumers(channel.state());
+        let mut queues = Vec::from_iter(consumers.values().copied());
         queues.sort_unstable();
         queues.dedup();
         let metadata = self.metadata();
         let records = queues.into_iter().filter_map(|id| metadata.queue_by_id(id));
         let records: Vec<_> = records.cloned().collect();
         drop(metadata);
-        self.selected_consumers(&records, |id| ids.contains(&ConsumerId(id)))
+        self.selected_consumers(&records, |id| consumers.contains_key(&ConsumerId(id)))
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ConsumerId, EntryId, ReturnCause};
-use rustc_hash::FxHashSet;
+use rustc_hash::FxHashMap;
 
 use super::{Engine, PendingDeletion};
 use crate::base::offload;
@@ -108,14 +108,20 @@ impl Engine {
         self.channel_consumers(channel).len()
     }
 
-    /// Returns a channel's consumers, on both local and remote queues.
-    pub(crate) fn channel_consumers(&self, channel: &ChannelState) -> FxHashSet<ConsumerId> {
+    /// Returns a channel's consumers with their queues, both local and remote ones.
+    pub(crate) fn channel_consumers(
+        &self,
+        channel: &ChannelState,
+    ) -> FxHashMap<ConsumerId, QueueId> {
         let queues = channel.deliveries.lock().queues.to_vec();
-        let mut consumers = FxHashSet::default();
+        let mut consumers = FxHashMap::default();
         for queue in queues.into_iter().filter_map(|id| self.context.queue(id)) {
-            queue.with_state(|state| consumers.extend(state.machine.consumers_of(channel.id)));
+            let with_queue = |consumer: ConsumerId| (consumer, queue.id);
+            queue.with_state(|state| {
+                consumers.extend(state.machine.consumers_of(channel.id).map(with_queue));
+            });
             if let Some(stream) = queue.as_stream() {
-                consumers.extend(stream.consumers_of(channel.id));
+                consumers.extend(stream.consumers_of(channel.id).into_iter().map(with_queue));
             }
         }
         if let Some(cluster) = self.cluster() {

@@ -6,7 +6,6 @@ use std::sync::{Arc, Weak};
 use broker_core::metadata::{ConnectionId, MetadataChange, QueueDeleteReason, QueueId};
 use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause};
 use cluster::{NodeId, ReplicaGroup};
-use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
 use crate::client::channel_state::ChannelState;
@@ -67,8 +66,8 @@ pub(crate) trait ClusterHooks: Send + Sync {
     /// Returns whether the home of a classic queue has yet to answer a publish for it.
     fn awaits_answer_for(&self, queue: QueueId) -> bool;
 
-    /// Returns the consumers of a channel, wherever their queues are led.
-    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<ConsumerId, 4>;
+    /// Returns the consumers of a channel with their queues, wherever those are led.
+    fn attached_consumers(&self, channel: &ChannelState) -> Vec<(ConsumerId, QueueId)>;
 
     /// Returns the node that grants the queue's capacity to publishers, if it is another node.
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId>;

@@ -10,7 +10,6 @@ use broker_core::queue::{
     ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, TimedOut,
 };
 use cluster::{NodeId, ReplicaGroup};
-use smallvec::SmallVec;
 use storage::ReplayedRecord;
 
 use super::Replication;
@@ -95,8 +94,8 @@ impl ClusterHooks for Replication {
         self.batch_sender.awaits_answer_for(queue)
     }
 
-    fn attached_consumers(&self, channel: &ChannelState) -> SmallVec<ConsumerId, 4> {
-        self.leader_client.attachments().of_channel(channel)
+    fn attached_consumers(&self, channel: &ChannelState) -> Vec<(ConsumerId, QueueId)> {
+        self.leader_client.attachments().queues_of(channel)
     }
 
     fn capacity_leader(&self, queue: &Queue) -> Option<NodeId> {

@@ -139,11 +139,11 @@ impl Attachments {
             .collect()
     }
 
-    /// Returns the queue of each attached consumer of a channel.
-    pub(crate) fn queues_of(&self, channel: &ChannelState) -> Vec<QueueId> {
+    /// Returns each attached consumer of a channel with its queue.
+    pub(crate) fn queues_of(&self, channel: &ChannelState) -> Vec<(ConsumerId, QueueId)> {
         let consumers = self.of_channel(channel).into_iter();
         consumers
-            .filter_map(|consumer| Some(self.get(&consumer)?.queue.id))
+            .filter_map(|consumer| Some((consumer, self.get(&consumer)?.queue.id)))
             .collect()
     }
 
