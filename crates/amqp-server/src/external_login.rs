@@ -3,25 +3,28 @@
 
 use auth::backend::BackendError;
 use auth::{AuthenticatedUser, Authenticator, Permissions, SecretRefusal};
-use broker::{ExternalUser, PermissionSource, Session};
+use broker::{Broker, ExternalUser, PermissionSource, Session};
 use broker_core::Refusal;
 
 use crate::close_reason::FailureCause;
+use crate::context::ConnectionContext;
 use crate::protocol_error::ProtocolError;
 
 pub(crate) struct ExternalLogin {
     authenticator: Authenticator,
+    broker: Broker,
     user: AuthenticatedUser,
 }
 
 impl ExternalLogin {
     /// Returns `None` for a user of the internal back end.
-    pub(crate) fn of(user: AuthenticatedUser, authenticator: &Authenticator) -> Option<Box<Self>> {
+    pub(crate) fn of(user: AuthenticatedUser, context: &ConnectionContext) -> Option<Box<Self>> {
         if user.is_internal() {
             return None;
         }
         Some(Box::new(Self {
-            authenticator: authenticator.clone(),
+            authenticator: context.authenticator.clone(),
+            broker: context.broker.clone(),
             user,
         }))
     }
@@ -35,7 +38,7 @@ impl ExternalLogin {
             permissions: match self.user.permissions.clone() {
                 Permissions::Internal => None,
                 Permissions::Grants(grants) => Some(PermissionSource::Grants(grants)),
-                Permissions::Remote(check) => Some(PermissionSource::Remote(check)),
+                Permissions::Remote(check) => Some(self.broker.remote_permissions(check)),
             },
         }
     }

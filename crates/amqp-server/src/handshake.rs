@@ -245,7 +245,7 @@ impl AwaitStartOk {
         let mechanism = mechanism.to_owned();
         Ok(AwaitTuneOk {
             user: UserName::new(user.name.as_str()),
-            external: ExternalLogin::of(user, &context.authenticator),
+            external: ExternalLogin::of(user, context),
             mechanism,
             client_properties,
             capabilities: traits,

@@ -31,6 +31,9 @@ pub enum AccessRequest<'a> {
         routing_key: Cow<'a, str>,
         permission: Permission,
     },
+    /// May the user read every queue of this vhost, whatever its name? The tag `administrator` also
+    /// answers yes.
+    EveryQueue { vhost: Cow<'a, str> },
 }
 
 impl AccessRequest<'_> {
@@ -44,9 +47,10 @@ impl AccessRequest<'_> {
     /// Returns the vhost that the request is about.
     pub fn vhost(&self) -> &str {
         match self {
-            Self::Vhost { vhost } | Self::Resource { vhost, .. } | Self::Topic { vhost, .. } => {
-                vhost
-            }
+            Self::Vhost { vhost }
+            | Self::EveryQueue { vhost }
+            | Self::Resource { vhost, .. }
+            | Self::Topic { vhost, .. } => vhost,
         }
     }
 
@@ -55,6 +59,7 @@ impl AccessRequest<'_> {
         let own = |text: &str| Cow::Owned(text.to_owned());
         match self {
             Self::Vhost { vhost } => AccessRequest::Vhost { vhost: own(vhost) },
+            Self::EveryQueue { vhost } => AccessRequest::EveryQueue { vhost: own(vhost) },
             Self::Resource {
                 vhost,
                 kind,
@@ -79,6 +84,11 @@ impl AccessRequest<'_> {
             },
         }
     }
+}
+
+/// Returns whether a user with these tags is an administrator.
+pub fn has_administrator_tag(tags: &[Box<str>]) -> bool {
+    tags.iter().any(|tag| &**tag == "administrator")
 }
 
 /// The permissions of one logged-in user. They never change, so callers may cache the answers.

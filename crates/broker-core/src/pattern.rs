@@ -112,6 +112,16 @@ impl Pattern {
         })
     }
 
+    /// Returns whether the form of the pattern shows that it matches every name, as `.*`, `^.+$` and
+    /// `^(jobs|.*)$` do. Names are taken to be not empty, and to have no line break.
+    pub fn matches_every_name(&self) -> bool {
+        match self.matcher {
+            Matcher::Everything => true,
+            Matcher::Nothing => false,
+            Matcher::Regex(_) => analysis::matches_every_name(&translate_pcre(&self.text)),
+        }
+    }
+
     /// Returns whether the pattern is found anywhere in the name. A search that reaches
     /// [`BACKTRACK_STEPS_MAX`] is no match, and is reported to [`on_step_limit`].
     pub fn matches(&self, name: &str) -> bool {
@@ -308,6 +318,45 @@ mod tests {
             literal_prefix(r"^orders\.eu$").as_deref(),
             Some("orders.eu")
         );
+    }
+
+    #[test]
+    fn the_usual_ways_to_permit_everything_match_every_name() {
+        let matches_all = |text| {
+            let pattern = Pattern::compile_permission(text).unwrap();
+            pattern.matches_every_name()
+        };
+        let all = r".* ^.*$ .+ ^.+$ . ^. ^ $ (.*) ^(.*)$ ^(?:.+?)$ \A.*\z (?s).* ^..*$ x* ^(a\.b|.*)$ ^amq|.+ ^(?=a)|.* ^.{1,}$ ^[\s\S]*$";
+        for text in all.split(' ') {
+            assert!(matches_all(text), "{text}");
+        }
+        let some = r"^$ ^(?!payments) ^(?!payments).*$ ^[^p] .. ^.$ ^.?$ ^.{0,9}$ .{2,} ^x*$ ^a.* .*a \w+ .+. $.";
+        for text in some.split(' ').chain([""]) {
+            assert!(!matches_all(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_that_is_said_to_match_every_name_does() {
+        let parts = [
+            "", "a", ".", ".*", ".+", "^", "$", "|", "?", "+", "{2}", "(?!a)", "(.|a)", "(^.)",
+        ];
+        let pairs = parts.map(|first| parts.map(|second| format!("{first}{second}")));
+        let pairs = pairs.as_flattened();
+        let texts = pairs
+            .iter()
+            .flat_map(|start| pairs.iter().map(move |end| format!("{start}{end}")));
+        for text in texts
+            .step_by(7)
+            .filter(|text| analysis::matches_every_name(text))
+        {
+            let Ok(pattern) = Pattern::compile(&text) else {
+                continue;
+            };
+            for name in ["a", "b", "ab", "ba", "čau", "payments.eu"] {
+                assert!(pattern.matches(name), "{text} {name}");
+            }
+        }
     }
 
     #[test]

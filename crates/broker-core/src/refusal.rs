@@ -561,6 +561,16 @@ pub enum Refusal {
         vhost: VhostName,
         why: Box<str>,
     },
+
+    // --- Access that ends, or that would be lent. ---
+    /// The connection uses a permission that its user no longer has. `what` is the refusal of that use.
+    #[error("permissions have changed: {what}")]
+    PermissionWithdrawn { what: Box<str> },
+    /// The user may read the default dead-letter queue by its name, but not all queues that fill it.
+    #[error(
+        "read access to queue 'sluicemq.dead-letters' in vhost '{vhost}' refused for user '{user}': it holds messages of all queues, so ask for permission to read them all ('.*') or for the tag 'administrator'"
+    )]
+    DeadLettersRestricted { vhost: VhostName, user: UserName },
 }
 
 #[cfg(test)]

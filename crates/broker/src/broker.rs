@@ -51,7 +51,7 @@ use crate::replication::connection_limits::PendingConnection;
 use crate::session::conversion::Converter;
 use crate::session::default_dead_letters::DefaultQueueCreator;
 use crate::session::end_times::EndTimes;
-use crate::session::external::{ExternalPermissions, ExternalUser};
+use crate::session::external::{ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
 use crate::session::node::{Node, WeakNode};
 use crate::session::{Session, authorize_vhost};
 use crate::stats::counters::MessageCounts;
@@ -505,6 +505,11 @@ impl Broker {
         Ok(session)
     }
 
+    /// Returns the permissions of a user about whom `check` asks a server.
+    pub fn remote_permissions(&self, check: RemoteCheck) -> PermissionSource {
+        PermissionSource::of_server(&self.node.engine, check)
+    }
+
     /// Opens a session. If an external user has its own permissions, its access to the vhost has been
     /// checked.
     fn admit_session(
@@ -547,15 +552,16 @@ impl Broker {
         );
         let memory = context.flow.memory.connection();
         let opened = clock::now().0;
-        let shared = Arc::new(ConnectionState::new(
-            id, options, backend, opened, client, memory,
-        ));
+        let mut state = ConnectionState::new(id, options, backend, opened, client, memory);
+        state.has_stored_permissions = !is_authorized;
+        let shared = Arc::new(state);
         let index = &context.stats.connection_index;
         let peer = (!shared.is_internal()).then_some(shared.options.peer);
         index.add(id, peer, &shared.options.vhost);
         context.connections.insert(id, shared.clone());
         drop(pending);
         shared.record_open(&context.stats);
+        self.node.engine.recheck_access(&shared);
         context.activity.record();
         Ok(Session::new(self.node.clone(), shared))
     }

@@ -62,6 +62,7 @@ pub(crate) mod transient;
 mod unacked_quota;
 mod unleased;
 mod unpin;
+mod withdrawal;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};

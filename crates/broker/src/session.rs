@@ -141,32 +141,19 @@ impl Session {
             .record_refused_secret(&self.node.context().stats, reason);
     }
 
-    /// Like [`Session::check_vhost_access`], also for an external user.
+    /// Checks that an external user's own permissions still give access to the vhost. The broker itself
+    /// watches stored ones.
     ///
     /// # Errors
-    /// `VhostAccessRefused`.
+    /// `VhostAccessRefused`. The requeues of the close that must follow do not count.
     pub async fn authorize_vhost(&self) -> Result<(), Refusal> {
         let external = self.external.lock().as_ref().map(|own| own.user.clone());
-        match external.and_then(|user| user.permissions) {
-            Some(source) => {
-                let (user, vhost, _) = self.identity();
-                authorize_vhost(&ExternalPermissions::new(source), user, vhost).await
-            }
-            None => self.check_vhost_access(),
-        }
-    }
-
-    /// Checks that the stored permissions still give the user access to the vhost.
-    ///
-    /// # Errors
-    /// `VhostAccessRefused`.
-    pub fn check_vhost_access(&self) -> Result<(), Refusal> {
-        let SessionOptions { user, vhost, .. } = &self.state.options;
-        self.node
-            .engine
-            .metadata
-            .read()
-            .check_vhost_access(user, vhost)
+        let Some(source) = external.and_then(|user| user.permissions) else {
+            return Ok(());
+        };
+        let (user, vhost, _) = self.identity();
+        let checked = authorize_vhost(&ExternalPermissions::new(source), user, vhost).await;
+        checked.inspect_err(|_| self.state.back_pressure.exempt())
     }
 
     /// Updates the outbox's charge, and resumes the consumers that wait for outbox space. The writer

@@ -94,7 +94,9 @@ impl From<Refusal> for ApiError {
             Refusal::PolicyReadOnly { .. } | Refusal::DeprecatedFeature { .. } => {
                 return Self::bad_request(refusal.to_string());
             }
-            Refusal::EventExchangeRestricted { .. } => return Self::Forbidden(refusal.to_string()),
+            Refusal::DeadLettersRestricted { .. } | Refusal::EventExchangeRestricted { .. } => {
+                return Self::Forbidden(refusal.to_string());
+            }
             // A 404 would tell the client that a queue whose node is down does not exist.
             Refusal::NoMajority { .. } | Refusal::QueueDown { .. } | Refusal::NodeOutOfService => {
                 return Self::Unavailable(refusal.to_string());

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use broker_core::grants::AccessRequest;
+use broker_core::grants::{AccessRequest, has_administrator_tag};
 use settings::{AuthHttp, HttpMethod};
 
 use super::{
@@ -144,6 +144,8 @@ impl Backend for HttpBackend {
             AccessRequest::Vhost { .. } => &self.vhost_url,
             AccessRequest::Resource { .. } => &self.resource_url,
             AccessRequest::Topic { .. } => &self.topic_url,
+            // The protocol has no such question.
+            AccessRequest::EveryQueue { .. } => return Ok(has_administrator_tag(&user.tags)),
         };
         let Some(url) = url else {
             return Ok(matches!(request, AccessRequest::Topic { .. }));
@@ -200,6 +202,7 @@ fn request_parameters(
             ("variable_map.username", user.name.clone()),
             ("variable_map.vhost", vhost.to_string()),
         ]),
+        AccessRequest::EveryQueue { .. } => {}
     }
     parameters
 }

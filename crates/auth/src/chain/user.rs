@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use broker_core::grants::{AccessRequest, Grants};
+use broker_core::grants::{AccessRequest, Grants, has_administrator_tag};
 
 use super::supervisor::Supervisor;
 use crate::backend::{Authorizer, Identity, InternalBackend, RemoteUser};
@@ -77,6 +77,9 @@ impl AuthenticatedUser {
         }
         let permissions = match &second.authorizer {
             Authorizer::Internal => Permissions::Internal,
+            Authorizer::Grants(grants) if has_administrator_tag(&tags) => {
+                Permissions::Grants(Arc::new(AdministratorGrants(grants.clone())))
+            }
             Authorizer::Grants(grants) => Permissions::Grants(grants.clone()),
             Authorizer::Remote => {
                 let user = RemoteUser {
@@ -106,6 +109,20 @@ impl AuthenticatedUser {
 
     pub(super) fn origin(&self) -> Option<&Origin> {
         self.origin.as_deref()
+    }
+}
+
+/// The permissions of an administrator, whose tag may come from another back end than they do.
+#[derive(Debug)]
+struct AdministratorGrants(Arc<dyn Grants>);
+
+impl Grants for AdministratorGrants {
+    fn allows(&self, request: &AccessRequest<'_>) -> bool {
+        matches!(request, AccessRequest::EveryQueue { .. }) || self.0.allows(request)
+    }
+
+    fn describe(&self) -> Vec<String> {
+        self.0.describe()
     }
 }
 

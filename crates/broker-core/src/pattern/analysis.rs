@@ -1,4 +1,5 @@
-//! Derives a linear-time prefilter and a size estimate from the syntax tree of a pattern.
+//! Derives a linear-time prefilter, a size estimate and whether every name matches from the syntax
+//! tree of a pattern.
 
 use fancy_regex::{Assertion, Expr};
 use regex_automata::meta;
@@ -7,6 +8,55 @@ use super::program::PART_BYTES_MAX;
 
 /// The maximum size of a compiled prefilter. A pattern that needs a larger one runs without it.
 const PREFILTER_BYTES_MAX: usize = 256 * 1024;
+
+/// A set of the places that every name has.
+type Places = u8;
+const START: Places = 1;
+const AFTER_FIRST: Places = 2;
+const END: Places = 4;
+
+/// Returns whether the pattern is certain to be found in every name that is not empty.
+pub(super) fn matches_every_name(text: &str) -> bool {
+    Expr::parse_tree(text).is_ok_and(|tree| certain_ends(&tree.expr, START | END) != 0)
+}
+
+/// Returns where a match that begins at one of these places can end, whatever the name is.
+fn certain_ends(expr: &Expr, from: Places) -> Places {
+    let only_from = |places: Places, to: Places| if from & places == 0 { 0 } else { to };
+    match expr {
+        Expr::Empty => from,
+        Expr::Assertion(Assertion::StartText | Assertion::StartLine { .. }) => from & START,
+        Expr::Assertion(Assertion::EndText | Assertion::EndLine { .. }) => from & END,
+        Expr::Concat(_) | Expr::Group(_) => expr
+            .children_iter()
+            .fold(from, |at, child| certain_ends(child, at)),
+        Expr::Alt(children) => children
+            .iter()
+            .fold(0, |ends, child| ends | certain_ends(child, from)),
+        Expr::Repeat { child, lo, hi, .. } => {
+            let takes_rest = *hi == usize::MAX && is_any_character(child);
+            match (*lo, takes_rest) {
+                (0, true) => from | only_from(from, END),
+                (1, true) => only_from(START, AFTER_FIRST | END),
+                (0, false) if *hi == 0 => from,
+                (0, false) => from | certain_ends(child, from),
+                (1, false) => certain_ends(child, from),
+                _ => 0,
+            }
+        }
+        _ if is_any_character(expr) => only_from(START, AFTER_FIRST),
+        _ => 0,
+    }
+}
+
+fn is_any_character(expr: &Expr) -> bool {
+    match expr {
+        Expr::Any { .. } => true,
+        Expr::Group(child) => is_any_character(child),
+        Expr::Delegate { inner, .. } => [r"[\s\S]", r"[\S\s]"].contains(&inner.as_str()),
+        _ => false,
+    }
+}
 
 /// Returns whether the expression runs in linear time, without the backtracking engine.
 pub(super) fn is_regular(expr: &Expr) -> bool {

@@ -51,6 +51,7 @@ impl Refusal {
         match self {
             R::AccessRefused { .. }
             | R::BuiltInExchange { .. }
+            | R::DeadLettersRestricted { .. }
             | R::DefaultExchange
             | R::DeletionOfSystemExchange { .. }
             | R::EventExchangeRestricted { .. }
@@ -75,6 +76,7 @@ impl Refusal {
             R::ClosedByOperator { .. }
             | R::CredentialExpired
             | R::NodeOutOfService
+            | R::PermissionWithdrawn { .. }
             | R::Shutdown
             | R::UserDeleted { .. }
             | R::VhostDeleted { .. } => RefusalCode::ConnectionForced,

@@ -99,6 +99,8 @@ pub(crate) struct ConnectionState {
     pub(crate) options: SessionOptions,
     /// The back end that the user's name belongs to. Empty for a channel of another node.
     pub(crate) user_backend: &'static str,
+    /// Whether the permissions in the metadata apply, and not those of a token or another server.
+    pub(crate) has_stored_permissions: bool,
     pub(crate) connected_at_ms: u64,
     /// Whether the client accepts `basic.cancel` from the broker.
     pub(crate) cancel_notify: bool,
@@ -195,6 +197,7 @@ impl ConnectionState {
             id,
             options,
             user_backend,
+            has_stored_permissions: true,
             connected_at_ms,
             cancel_notify,
             claims_to_be_link,
@@ -272,7 +275,11 @@ impl ConnectionState {
         self.patterns.mark_closed_by_broker();
         if matches!(
             refusal,
-            Refusal::Shutdown | Refusal::NodeOutOfService | Refusal::MemoryExhausted { .. }
+            Refusal::Shutdown
+                | Refusal::NodeOutOfService
+                | Refusal::MemoryExhausted { .. }
+                | Refusal::PermissionWithdrawn { .. }
+                | Refusal::UserDeleted { .. }
         ) {
             self.back_pressure.exempt();
         }

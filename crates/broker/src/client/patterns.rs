@@ -36,6 +36,10 @@ impl ConnectionPatterns {
         self.is_closed_by_broker.store(true, Ordering::Release);
     }
 
+    pub(crate) fn is_closed_by_broker(&self) -> bool {
+        self.is_closed_by_broker.load(Ordering::Acquire)
+    }
+
     /// Records that the broker is closing a channel of its own accord. Many clients then close their
     /// connection, and they are not reported for that either.
     pub(crate) fn mark_channel_closed_by_broker(&self) {
@@ -76,10 +80,7 @@ pub(crate) struct PatternWatcher<'a> {
 impl<'a> PatternWatcher<'a> {
     /// Returns `None` for a session of the HTTP API, and for one that the broker is closing.
     pub(crate) fn of(connection: &'a ConnectionState, stats: &'a Stats) -> Option<Self> {
-        let is_closed = connection
-            .patterns
-            .is_closed_by_broker
-            .load(Ordering::Acquire);
+        let is_closed = connection.patterns.is_closed_by_broker();
         (!is_closed && !connection.is_internal()).then_some(Self { connection, stats })
     }
 

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 
 use broker_core::consequences;
 use broker_core::metadata::{MetadataChange, MetadataEvent, MetadataOutcome, QueueRecord};
-use broker_core::names::INTERNAL_BACKEND;
 use broker_core::refusal::Tenant;
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::unknown_arguments::{self, UnknownArgument};
@@ -145,10 +144,6 @@ impl Engine {
                     }
                 }
                 MetadataEvent::UserDeleted { user } => {
-                    let refusal = Refusal::UserDeleted { user: user.clone() };
-                    self.context.close_connections(refusal, |session| {
-                        session.user_backend == INTERNAL_BACKEND && session.options.user == *user
-                    });
                     self.forget_tenant(&Tenant::User(user.clone()));
                 }
                 MetadataEvent::UserLimitsChanged { user } => {
@@ -165,6 +160,7 @@ impl Engine {
                 _ => {}
             }
         }
+        self.recheck_changed_users(events);
         self.context.stats.topology.on_events(events);
     }
 

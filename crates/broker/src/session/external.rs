@@ -8,8 +8,10 @@ use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use broker_core::Refusal;
 use broker_core::grants::{AccessRequest, Grants};
+use broker_core::refusal::{Permission, ResourceKind};
+use broker_core::{QueueName, Refusal, VhostName};
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -23,6 +25,9 @@ const REMEMBERED_MAX: usize = 1_024;
 /// The longest sleep before the system time is read again, because it may have been set.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Stands for the queues that have been deleted or are yet to be declared.
+const ANY_OTHER_QUEUE: &str = "*";
+
 /// Asks a server whether one user may do something.
 pub type RemoteCheck =
     Arc<dyn Fn(AccessRequest<'static>) -> BoxFuture<'static, bool> + Send + Sync>;
@@ -34,6 +39,52 @@ pub enum PermissionSource {
     Grants(Arc<dyn Grants>),
     /// Each has to be requested.
     Remote(RemoteCheck),
+}
+
+impl PermissionSource {
+    pub(crate) fn of_server(engine: &Engine, check: RemoteCheck) -> Self {
+        let engine = engine.weak_engine.clone();
+        Self::Remote(Arc::new(move |request| match request {
+            AccessRequest::EveryQueue { .. } => {
+                reads_every_queue(engine.clone(), check.clone(), request).boxed()
+            }
+            _ => check(request),
+        }))
+    }
+}
+
+/// Answers [`AccessRequest::EveryQueue`]. A server is asked about one name at a time, so it must allow each
+/// queue that exists, and a made-up name for those that do not.
+async fn reads_every_queue(
+    engine: Weak<Engine>,
+    check: RemoteCheck,
+    request: AccessRequest<'static>,
+) -> bool {
+    let vhost = VhostName::new(request.vhost());
+    if check(request).await {
+        return true;
+    }
+    let existing = engine.upgrade().and_then(|engine| {
+        let metadata = engine.metadata.read();
+        let queues = metadata.vhost(&vhost).ok()?.queues();
+        Some(Vec::from_iter(queues.map(|queue| queue.name.clone())))
+    });
+    let Some(mut names) = existing else {
+        return false;
+    };
+    names.insert(0, QueueName::new(ANY_OTHER_QUEUE));
+    for name in names {
+        let read = AccessRequest::Resource {
+            vhost: vhost.as_str().to_owned().into(),
+            kind: ResourceKind::Queue,
+            name: name.as_str().to_owned().into(),
+            permission: Permission::Read,
+        };
+        if !check(read).await {
+            return false;
+        }
+    }
+    true
 }
 
 /// What a session needs to know about an external user, besides the name.

@@ -35,6 +35,7 @@ impl Group {
         self.entry.vhosts.iter().any(covers)
             && match request {
                 AccessRequest::Vhost { .. } | AccessRequest::Topic { .. } => true,
+                AccessRequest::EveryQueue { .. } => self.read.matches_every_name(),
                 AccessRequest::Resource {
                     name, permission, ..
                 } => match permission {

@@ -129,6 +129,12 @@ impl Rule {
             AccessRequest::Resource {
                 name, permission, ..
             } => self.permission == *permission && self.name.matches(name, vhost),
+            // Only a pattern that consists of wildcards matches both.
+            AccessRequest::EveryQueue { .. } => {
+                self.permission == Permission::Read
+                    && self.name.matches("", vhost)
+                    && self.name.matches("any", vhost)
+            }
             // rabbitmq: only a scope with three parts permits routing keys of a topic exchange
             AccessRequest::Topic {
                 exchange,

@@ -103,8 +103,8 @@ fn tenants(local: &LocalNode) -> HashSet<Tenant> {
     users.chain(vhosts).collect()
 }
 
-/// Closes the connections of deleted tenants, and updates the others, whose limits may have
-/// changed.
+/// Closes the connections of deleted tenants, and updates the others, whose limits and
+/// permissions may have changed.
 fn update_tenants(local: &LocalNode, before: HashSet<Tenant>) {
     let now = tenants(local);
     now.iter()
@@ -115,6 +115,7 @@ fn update_tenants(local: &LocalNode, before: HashSet<Tenant>) {
         Tenant::Vhost(vhost) => MetadataEvent::VhostDeleted { vhost },
     });
     local.engine.on_events(&Vec::from_iter(events));
+    local.engine.recheck_users(|_| true);
 }
 
 /// Creates the queues that are in the metadata but not on this node, and reconfigures the others.

@@ -143,7 +143,7 @@ impl Channel {
                 consume.exclusive,
                 &consume.arguments,
             );
-            return Ok(tag);
+            return self.recheck_consumer(tag);
         }
         let arguments =
             ConsumerArguments::parse(&consume.arguments, record.kind, &record.name, &record.vhost)?;
@@ -208,6 +208,17 @@ impl Channel {
         }
         self.consumers.insert(tag.clone(), (queue, id, charge));
         self.set_consuming(true);
+        self.recheck_consumer(tag)
+    }
+
+    /// Refuses a consumer whose permission was withdrawn before the broker could know of it. It is still
+    /// paused, and ends with the channel.
+    fn recheck_consumer(&self, tag: ConsumerTag) -> Result<ConsumerTag, Refusal> {
+        if let Some((queue, ..)) = self.consumers.get(&tag) {
+            let queue = queue.name.as_str();
+            self.access
+                .check(&self.node, &Operation::QueueRead { queue })?;
+        }
         Ok(tag)
     }
 
@@ -359,7 +370,8 @@ impl Channel {
         }
     }
 
-    /// Cancels the consumers of queues that the user may no longer read, and notifies the client.
+    /// Cancels the consumers of queues that the user may no longer read, and notifies the client. It has
+    /// chosen its new permissions itself, so its connection stays open.
     // rabbitmq: update-secret
     pub async fn cancel_unauthorized_consumers(&mut self) {
         let mut lost: Vec<ConsumerTag> = Vec::new();
