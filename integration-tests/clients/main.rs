@@ -1,6 +1,7 @@
 //! Tests with unmodified client libraries: Python and Node.js as scripts, and Rust ones directly.
 //! `integration-tests/run --only setup` installs the scripts' packages.
 
+mod access;
 mod alarms;
 mod amqprs_flow;
 mod audit;

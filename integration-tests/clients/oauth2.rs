@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use integration_tests::connection::open;
+use integration_tests::dead_letter_access::{DEAD_LETTERS, RESTRICTED, SECRET, add_dead_letter};
 use integration_tests::http::{Answer, Http};
 use integration_tests::wire::Argument;
 use integration_tests::{
@@ -220,6 +221,34 @@ fn update_secret_replaces_the_permissions_of_the_same_user() {
             connection.send(0, &update_secret(&token));
             let close = connection.expect_close(0);
             assert!(close.code == 530 && close.text.contains(text), "{close:?}");
+        }
+    });
+}
+
+#[test]
+fn a_token_reads_dead_letters_only_with_every_queue_or_as_an_administrator() {
+    own_broker(|| {
+        let fixture = Fixture::start();
+        let admin = add_dead_letter(&fixture.broker);
+        let token = |scope: &str| fixture.token(json!({"scope": scope}));
+        let narrow = "mq.read:*/sluicemq.* mq.read:other/* mq.write:*/*";
+        let consumer = ConsumerSpec::of(DEAD_LETTERS);
+        let channel = fixture.connect(&token(narrow)).channel(1);
+        let close = channel.refused(&request::basic_consume(&consumer));
+        assert!(close.text.contains(RESTRICTED), "{close:?}");
+
+        for scope in ["mq.read:%2F/*", "mq.read:*/sluicemq.* mq.tag:administrator"] {
+            let connection = fixture.connect(&token(scope));
+            let channel = connection.channel(1);
+            let tag = channel.consume(&consumer);
+            assert_eq!(channel.expect_delivery().text(), SECRET);
+            // What happens to a stored user of the same name does not concern it.
+            fixture.http().add_user("bob", "stored", "", "", "");
+            fixture.http().remove_user("bob");
+            connection.send(0, &update_secret(&token(narrow)));
+            assert_eq!(channel.expect_cancel(), tag);
+            connection.close();
+            admin.expect_ready(DEAD_LETTERS, 1);
         }
     });
 }

@@ -1,6 +1,7 @@
 //! Tests of clusters of real broker processes. This file covers clients on any node, node failures,
 //! the loss of a majority and full restarts. `faults` injects failures under load.
 
+mod access;
 mod accounting;
 mod audit;
 mod backlogs;

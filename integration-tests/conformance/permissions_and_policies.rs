@@ -207,17 +207,17 @@ fn update_secret() -> Method {
     Method::new("connection.update-secret", vec![secret, "renewed".into()])
 }
 
-// rabbitmq: update-secret rechecks the permissions of consumers.
+// rabbitmq: a consumer outlasts update-secret, and since 4.4.2 ends with its permission.
 #[test]
-fn a_consumer_without_read_is_cancelled_by_update_secret() {
+fn a_consumer_lasts_as_long_as_its_read_permission() {
     with_user(
-        "a_consumer_without_read_is_cancelled_by_update_secret",
+        "a_consumer_lasts_as_long_as_its_read_permission",
         ["", "", ".*"],
         |ctx, user, channel| {
             let queue = ctx.queue("readable");
             ctx.channel().declare(&QueueSpec::durable(&queue));
             let channel = channel();
-            let tag = channel.consume(&ConsumerSpec::of(&queue));
+            channel.consume(&ConsumerSpec::of(&queue));
             channel.connection().send(0, &update_secret());
             channel
                 .connection()
@@ -227,8 +227,7 @@ fn a_consumer_without_read_is_cancelled_by_update_secret() {
                 return;
             };
             http.add_user(user, "secret", "", "", "^none$");
-            channel.connection().send(0, &update_secret());
-            assert_eq!(channel.expect_cancel(), tag);
+            assert_eq!(channel.connection().expect_close(0).code, 320);
         },
     );
 }

@@ -2,7 +2,8 @@
 //!
 //! Its users have the password `p&ss word`. `ann` has the tag `management`, may use the vhost `/`,
 //! queues whose names start with `ann.`, the exchanges `amq.default` and `amq.topic`, and topic keys that
-//! start with `ann.`. Every other user is refused.
+//! start with `ann.`. `tenant` may do everything, and `clerk` everything but use the queue `payments`. Every
+//! other user is refused.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -150,7 +151,14 @@ fn answer(path: &str, parameters: &Parameters) -> &'static str {
         },
         _ => get("resource") == "topic" && get("routing_key").starts_with("ann."),
     };
-    match is_allowed && get("username") == "ann" {
+    let is_allowed = match get("username") {
+        "ann" => is_allowed,
+        "tenant" | "clerk" if path == "/user" => is_allowed,
+        "tenant" => true,
+        "clerk" => get("name") != "payments",
+        _ => false,
+    };
+    match is_allowed {
         true if path == "/user" => "allow management",
         true => "allow",
         false => "deny",

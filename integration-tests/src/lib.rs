@@ -8,6 +8,7 @@ mod broker_log;
 pub mod broker_process;
 pub mod channel;
 pub mod connection;
+pub mod dead_letter_access;
 pub mod differences;
 pub mod fixture;
 pub mod login;
@@ -19,6 +20,7 @@ pub mod socket;
 pub mod stream;
 pub mod vhost;
 pub mod wire;
+pub mod withdrawn_access;
 
 pub use broker_process::{BrokerProcess, SettingsFile};
 pub use channel::{Channel, Declared, Delivery, Return};
