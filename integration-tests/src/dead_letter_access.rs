@@ -55,7 +55,7 @@ pub fn expect_narrow_reader_refused(nodes: &[&BrokerProcess]) {
     admin.delete("payments");
     set_user(nodes[0], "policymaker", NOT_PAYMENTS);
     let search = "/api/search/%2F?header=kind%3Dcard";
-    assert!(nodes[0].http().get(search).to_string().contains("card"));
+    assert!(nodes[0].http().get(search).to_string().contains(SECRET));
     let onward =
         json!({"dead-letter-exchange": "", "dead-letter-routing-key": "out", "message-ttl": 0});
     let get = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
@@ -89,8 +89,8 @@ pub fn expect_narrow_reader_refused(nodes: &[&BrokerProcess]) {
             assert!(is_refused, "{route}: {answer:?}");
         }
         let found = send(node, "GET", search, &Value::Null).expect_status(200);
-        assert!(!found.text.contains("card"), "{}", found.text);
-        let arguments = json!({"set": {"x-dead-letter-exchange": "", "x-message-ttl": 0}});
+        assert!(!found.text.contains(SECRET), "{}", found.text);
+        let arguments = json!({"arguments": {"x-dead-letter-exchange": "", "x-message-ttl": 0}});
         let changed = send(node, "PUT", &format!("{PATH}/arguments"), &arguments);
         assert!(changed.status >= 400, "{changed:?}");
     }
