@@ -81,7 +81,7 @@ pub use effect::{
     TimeoutAction,
 };
 pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView, Expiry};
-pub use failures::{FailurePattern, FailureReport};
+pub use failures::{FailureReport, MessageFailure};
 pub use handle::{ContentHandle, PackedHandle};
 pub use machine::QueueMachine;
 pub use removal::{MessageBalance, RemovalCounts, RemovalReason};
@@ -93,7 +93,7 @@ pub use work::view::{GroupCounts, WorkCounts};
 pub use crate::dead_letter::{
     ATTEMPTS_KEPT_MAX, Attempt, AttemptOutcome, DeliveryHistory, REASON_BYTES_MAX,
 };
-pub use crate::settlement::{DiscardCause, ReturnCause, Settlement};
+pub use crate::settlement::{DiscardCause, Requeue, ReturnCause, Settlement};
 
 /// The highest priority level of a quorum queue. Levels are 0 to 31, and higher priorities count as
 /// 31.

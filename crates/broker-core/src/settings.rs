@@ -163,7 +163,7 @@ impl DeadLetterStrategy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeliveryLimitCounts {
-    /// Every return, except those that the broker causes for its own reasons.
+    /// Every return that the client causes, but see [`QueueSettings::ignores_nacks`].
     #[default]
     Returns,
     /// Only rejects and lost consumers, as in RabbitMQ 4.3.
@@ -398,11 +398,12 @@ pub struct QueueSettings {
     /// A poison loop is reported when one consumer returns one message more often than this within
     /// a minute. `None` disables the detection.
     pub poison_loop_returns: Option<u32>,
-    /// Whether the user has chosen `delivery_limit`, and so expects requeues to reach it.
+    /// Whether `basic.nack` and `basic.recover` do not count even with [`DeliveryLimitCounts::Returns`],
+    /// because the user has chosen neither that nor the limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_delivery_limit_set: bool,
-    /// Whether a failure counts only against a message that is singled out, and the queue slows
-    /// down when everything fails.
+    pub ignores_nacks: bool,
+    /// Whether an endless loop of requeues is slowed, and the messages that a crash takes beyond the
+    /// delivery limit are tried apart.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub isolate_poison_messages: bool,
     /// Whether the removal history also has the acknowledged messages.
@@ -534,8 +535,8 @@ impl QueueSettings {
             },
             QueueKind::Quorum => Self {
                 delivery_limit: defaults.delivery_limit,
-                is_delivery_limit_set: (defaults.delivery_limit)
-                    .is_some_and(|limit| limit != DELIVERY_LIMIT_DEFAULT),
+                ignores_nacks: (defaults.delivery_limit)
+                    .is_none_or(|limit| limit == DELIVERY_LIMIT_DEFAULT),
                 isolate_poison_messages: !defaults.counts_plainly,
                 consumer_timeout_ms: defaults.consumer_timeout_ms,
                 dead_letter_strategy: defaults.dead_letter_strategy,

@@ -44,7 +44,38 @@ pub enum ReturnCause {
     Broker,
 }
 
+/// A requeue, with its true cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Requeue {
+    /// What has ended the delivery.
+    pub cause: ReturnCause,
+    /// Whether the client had no chance to finish it: because of back-pressure, a drain, an orderly
+    /// stop or the timeout of another delivery. It then never counts towards the delivery limit.
+    pub is_excused: bool,
+}
+
+impl Requeue {
+    /// Returns whether the client, and not the broker or an operator, is responsible for it.
+    pub fn is_clients(self) -> bool {
+        !self.is_excused && self.cause != ReturnCause::Broker
+    }
+}
+
+impl From<ReturnCause> for Requeue {
+    fn from(cause: ReturnCause) -> Self {
+        cause.excused_if(false)
+    }
+}
+
 impl ReturnCause {
+    /// Returns a requeue with this cause. See [`Requeue::is_excused`].
+    pub const fn excused_if(self, is_excused: bool) -> Requeue {
+        Requeue {
+            cause: self,
+            is_excused,
+        }
+    }
+
     /// Returns whether it ends all deliveries of a channel at once, whichever of them was at fault.
     pub fn is_loss(self) -> bool {
         matches!(

@@ -10,7 +10,7 @@ use crate::time::Timestamp;
 /// scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueCounts {
-    /// Messages that are waiting for a consumer, including returned ones and those in backoff.
+    /// Messages that are waiting for a consumer, including returned ones.
     pub ready: u64,
     /// Bytes of ready messages, as the length limits count them.
     pub ready_bytes: u64,
@@ -104,17 +104,16 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the queue's counters.
     pub fn counts(&self) -> QueueCounts {
         let persistent = self.table.persistent();
-        let backoff = self.backoff_amount();
         QueueCounts {
             persistent: persistent.messages,
             persistent_bytes: persistent.bytes,
-            ready: self.amounts.ready.messages + backoff.messages,
-            ready_bytes: self.amounts.ready.bytes + backoff.bytes,
+            ready: self.amounts.ready.messages,
+            ready_bytes: self.amounts.ready.bytes,
             unacked: self.amounts.unacked.messages,
             unacked_bytes: self.amounts.unacked.bytes,
             returned: self.ready.returned(),
-            delayed: self.amounts.delayed.messages - backoff.messages,
-            delayed_bytes: self.amounts.delayed.bytes - backoff.bytes,
+            delayed: self.amounts.delayed.messages,
+            delayed_bytes: self.amounts.delayed.bytes,
             dead_lettering: self.amounts.dead.messages,
             dead_lettering_bytes: self.amounts.dead.bytes,
             consumers: self.slots.consumer_count() as u64,
@@ -200,7 +199,6 @@ impl<C: ContentHandle> QueueMachine<C> {
                 .histories
                 .as_ref()
                 .map_or(0, |histories| histories.memory_bytes())
-            + (self.failures.as_ref()).map_or(0, |state| state.backoffs.memory_bytes())
             + self
                 .expiry_heap
                 .as_ref()

@@ -10,6 +10,7 @@ use super::consumer::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::dispatch::no_quota;
 use super::effect::{CancelCause, Effect, Effects, TimedOut, TimeoutAction};
 use super::entry::{ChannelId, EntryId};
+use super::failures::verdict;
 use super::handle::ContentHandle;
 use super::machine::{NO_TIMEOUT, QueueMachine};
 use super::message::State;
@@ -41,7 +42,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             dead,
             (self.next_timeout != NO_TIMEOUT).then_some(self.next_timeout),
             self.queue_expires_at(),
-            self.next_retry_deadline(),
+            self.next_failure_deadline(),
             self.work.as_ref().and_then(|work| work.next_deadline()),
             self.next_scheduled().map(|(due, _)| due),
         ];
@@ -51,10 +52,10 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Does the work that is due, for at most `WORK_PER_CALL_MAX` messages of each kind. Does not
     /// dispatch.
     pub fn on_deadline(&mut self, now: Timestamp, out: &mut Effects<C>) {
-        self.requeue_due_delayed(now);
         if self.failures.is_some() {
-            self.release_retries(now);
+            self.review_failures(now, out);
         }
+        self.requeue_due_delayed(now);
         self.requeue_timed_out(now, out);
         self.enforce_limits(now, out, &mut no_quota);
         self.expire(now, out);
@@ -355,7 +356,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             backlog: Some(lease.unacked.len())
                 .filter(|held| *held > 1 && has_slow_acks && is_attempt),
         };
-        if is_attempt && self.rules.counts_towards_limit(ReturnCause::Timeout)
+        if is_attempt && verdict::counts(&self.rules, ReturnCause::Timeout.into())
             || !is_attempt && action == TimeoutAction::CancelConsumer
         {
             // The newer deliveries have waited behind this one, unlike a redelivery at `now`.
@@ -370,30 +371,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         report.overdue = late.len() as u32;
         let ids = late.iter().filter_map(|place| self.table.id_at(*place));
         report.entries = ids.collect();
-        // In a worker that runs batches, any of them may be the one that hangs.
-        let are_suspects = is_attempt
-            && self.rules.isolates
-            && self.rules.counts_towards_limit(ReturnCause::Timeout);
-        let is_all = are_suspects
-            && action == TimeoutAction::CloseChannel
-            && self.slots.get(at).unacked.len() <= WORK_PER_CALL_MAX;
-        let ended = if is_all {
-            self.unacked_positions(at)
-        } else {
-            late
-        };
-        let requeues = Vec::from_iter(ended.into_iter().map(|place| {
-            let counts = are_suspects
-                || is_attempt && place == oldest.position
-                || !self.is_exempt_from_timeout(place);
-            let cause = if counts {
-                ReturnCause::Timeout
-            } else {
-                ReturnCause::Broker
-            };
-            (place, cause)
-        }));
-        self.requeue_together(now, &requeues, out);
+        for place in late {
+            let is_excused =
+                !(is_attempt && place == oldest.position) && self.is_exempt_from_timeout(place);
+            let requeue = ReturnCause::Timeout.excused_if(is_excused);
+            self.requeue(now, (place, requeue), out);
+        }
         if action != TimeoutAction::CloseChannel || !was_timed_out {
             out.push(Effect::TimedOut(Box::new(report)));
         }

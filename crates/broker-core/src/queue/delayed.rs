@@ -17,14 +17,6 @@ pub(super) struct DelayQueue {
 }
 
 impl DelayQueue {
-    /// About the memory that one message takes in both maps.
-    pub(super) const ENTRY_BYTES: usize = 96;
-
-    /// Returns the messages, earliest first.
-    pub(super) fn positions(&self) -> impl Iterator<Item = TablePosition> {
-        self.by_due.values().copied()
-    }
-
     pub(super) fn len(&self) -> usize {
         self.by_due.len()
     }

@@ -5,10 +5,11 @@
 //! stored in the messages themselves. Only messages that have been delivered have a history, and
 //! the number of histories is bounded.
 
+use std::sync::Arc;
+
 use rustc_hash::FxHashMap;
 
 use super::entry::{ChannelId, ConsumerId};
-use super::failures::evidence::FailureRecord;
 use super::table::TablePosition;
 use crate::dead_letter::{Attempt, DeliveryHistory, REASON_BYTES_MAX};
 use crate::names::ConsumerTag;
@@ -28,7 +29,7 @@ pub(super) type ReturnedBy = (ChannelId, Option<ConsumerId>);
 struct HistoryRecord {
     history: DeliveryHistory,
     returns: ReturnWindow,
-    failures: Option<FailureRecord>,
+    first_failed_at: Option<Timestamp>,
     /// When the consumer wants the message again, if it requeues its delivery.
     retry_time: Option<Timestamp>,
 }
@@ -78,29 +79,25 @@ impl DeliveryHistories {
         self.by_position.is_empty()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.by_position.len() >= HISTORIES_KEPT_MAX
     }
 
-    pub(super) fn failure_record(&self, place: TablePosition) -> Option<&FailureRecord> {
-        self.by_position.get(&place)?.failures.as_ref()
+    /// Notes that a client has requeued a message, and returns the reason that it has given.
+    pub(super) fn note_failure(
+        &mut self,
+        place: TablePosition,
+        now: Timestamp,
+    ) -> Option<Arc<str>> {
+        let record = self.get_or_insert(place)?;
+        record.first_failed_at.get_or_insert(now);
+        record.history.reason.clone()
     }
 
-    pub(super) fn failure_records(&self) -> impl Iterator<Item = (TablePosition, &FailureRecord)> {
+    /// Returns the messages that have failed, each with the time at which it first did.
+    pub(super) fn failed(&self) -> impl Iterator<Item = (TablePosition, Timestamp)> {
         let all = self.by_position.iter();
-        all.filter_map(|(place, record)| Some((*place, record.failures.as_ref()?)))
-    }
-
-    pub(super) fn set_failure_record(&mut self, place: TablePosition, failures: FailureRecord) {
-        if let Some(record) = self.get_or_insert(place) {
-            record.failures = Some(failures);
-        }
-    }
-
-    pub(super) fn forget_failure_records(&mut self) {
-        for record in self.by_position.values_mut() {
-            record.failures = None;
-        }
+        all.filter_map(|(place, record)| Some((*place, record.first_failed_at?)))
     }
 
     /// Stores the time that a consumer has chosen for a retry. It is kept even at the history limit,

@@ -8,7 +8,6 @@ use super::consumer::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::counts::Amount;
 use super::effect::{Effects, FetchedMessage, QueueError};
 use super::entry::{ChannelId, ConsumerId, EntryId};
-use super::failures::ConsumerFailures;
 use super::handle::ContentHandle;
 use super::machine::{NO_DEAD_LETTER, QueueMachine, take_history};
 use super::message::State;
@@ -71,6 +70,8 @@ pub(super) enum DispatchStep {
     /// It was delivered, possibly with messages that follow it.
     Delivered(Amount),
     Expired,
+    /// Another message has become the next one. The driver must know that before its delivery.
+    NextChanged,
     NoCredit,
     Empty,
 }
@@ -132,9 +133,12 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// so two queues that federate each other do not pass messages back and forth.
     // rabbitmq docs: federated queues
     pub fn wants_upstream_messages(&mut self) -> bool {
-        // A message in backoff does not count, because it may wait for others to succeed.
-        let is_paced = self.paced_deliveries().is_some();
-        if self.amounts.ready.messages > 0 || self.rules.is_paused || is_paced {
+        // A message that waits in an endless loop stands for a delivery, and takes its credit.
+        let waiting = self.waiting_count();
+        if self.amounts.ready.messages > waiting
+            || self.rules.is_paused
+            || waiting > 0 && self.consumer_credit() <= waiting
+        {
             return false;
         }
         let first = self.round_robin.first(&mut self.slots);
@@ -163,7 +167,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         let spent = match self.dispatch_run(now, (end, most), out, may_take) {
             DispatchStep::Delivered(amount) => amount,
-            DispatchStep::Expired => Amount { bytes: 0, ..ONE },
+            DispatchStep::Expired | DispatchStep::NextChanged => Amount { bytes: 0, ..ONE },
             DispatchStep::NoCredit => {
                 self.first_new_dead_letter = NO_DEAD_LETTER;
                 return Some(DispatchEnd::NoCredit);
@@ -198,21 +202,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> DispatchStep {
-        if let Some(allowed) = self.paced_deliveries() {
-            return self.dispatch_paced(now, (end, most, allowed), out, may_take);
+        if self.is_slowed() {
+            return self.dispatch_slowed(now, out, may_take);
         }
-        self.dispatch_unpaced(now, (end, most), out, may_take)
-    }
-
-    /// Like `dispatch_run`, without regard to the pace of a queue whose deliveries fail.
-    #[inline(always)]
-    pub(super) fn dispatch_unpaced(
-        &mut self,
-        now: Timestamp,
-        (end, most): (EntryId, Amount),
-        out: &mut Effects<C>,
-        may_take: &mut impl FnMut(Offer) -> Pause,
-    ) -> DispatchStep {
         if self.tracks_messages() {
             return self.dispatch_work(now, out, may_take);
         }
@@ -232,7 +224,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             DispatchStep::Expired => {
                 self.dead_letter_or_drop(head.position, DeathReason::Expired, out)
             }
-            DispatchStep::NoCredit | DispatchStep::Empty => {}
+            DispatchStep::NextChanged | DispatchStep::NoCredit | DispatchStep::Empty => {}
         }
         step
     }
@@ -286,7 +278,7 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Handles `basic.get`: delivers the next message to this channel. Expired messages ahead of it
     /// are removed first. Delivers nothing if the queue is paused, that message's id is held back,
-    /// or a work queue rule forbids it. Failures do not slow it.
+    /// or a work queue rule or the isolation of suspects forbids it.
     // rabbitmq: basic.get
     pub fn get(
         &mut self,
@@ -317,12 +309,16 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.rules.is_paused || self.has_undecided() {
             return Ok(None);
         }
-        self.prepare_get(now);
+        self.end_isolation_without_suspects();
         // A TTL of 0 has one millisecond of grace, which applies only to waiting consumers.
         let Some(place) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);
         };
-        if self.is_next_id_held_back() || self.allowed_deliveries() == 0 {
+        let needs_place = !no_ack && self.needs_place(place);
+        if self.is_next_id_held_back()
+            || self.allowed_deliveries() == 0
+            || needs_place && self.is_place_taken(channel.0)
+        {
             return Ok(None);
         }
         let next = self.table.cell_mut(place);
@@ -346,11 +342,14 @@ impl<C: ContentHandle> QueueMachine<C> {
             Some(at) => {
                 self.unlink(place);
                 self.mark_unacked(place, at, now);
+                if needs_place {
+                    self.take_place(now, place);
+                }
                 let held = self.table.cell_mut(place);
                 held.map(|(entry, message)| manual_ack_delivery(entry, message, to))
             }
         };
-        let ready_left = self.amounts.ready.messages + self.backoff_amount().messages;
+        let ready_left = self.amounts.ready.messages;
         Ok(delivery.map(|delivery| FetchedMessage {
             delivery,
             ready_left,
@@ -394,7 +393,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ring_links: None,
             is_held_back: false,
             ack_latency: AckLatency::default(),
-            failures: ConsumerFailures::default(),
+            connection: channel.0,
             exempt_until: Timestamp::default(),
         }))
     }

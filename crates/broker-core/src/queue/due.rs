@@ -56,7 +56,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             .take(EXAMINED_MAX)
             .chain(self.ready.heads().map(|head| head.position))
             .chain(held)
-            .chain(self.backoff_positions().take(EXAMINED_MAX))
             .chain(self.delayed.as_ref().and_then(|delayed| delayed.first()))
             // A follower leaves a message scheduled when its time has come.
             .chain(self.next_scheduled().map(|(_, place)| place))

@@ -66,7 +66,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         while budget.messages > 0 && budget.bytes > 0 {
             if self.deliverable != ALL_IDS
                 && let Some(next) = self.next_held_back()
-                && self.paced_deliveries() != Some(0)
                 && self.has_waiting_consumer()
             {
                 self.held_back_since = self.held_back_since.min(now);
@@ -133,11 +132,15 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// stops after `runs_max` runs.
     pub fn upcoming_ranges(&self, count: u64, runs_max: usize) -> Vec<(EntryId, EntryId)> {
         let (in_turn, mut left) = (self.upcoming_in_groups(count), count);
+        // Beside suspects, first deliveries pass the returned messages.
+        let are_isolated = self.are_suspects_isolated();
+        let next = self.next_position().filter(|_| are_isolated);
+        let passed = self.ready.returned() as usize * usize::from(are_isolated);
         let in_line = self
             .groups()
             .is_none()
-            .then(|| self.ready.runs(&self.table));
-        let in_turn = in_turn.into_iter().map(|place| (place, 1));
+            .then(|| self.ready.runs(&self.table).skip(passed));
+        let in_turn = next.into_iter().chain(in_turn).map(|place| (place, 1));
         let mut runs: Vec<(TablePosition, u64)> = Vec::new();
         for (first, len) in in_turn.chain(in_line.into_iter().flatten()) {
             let len = len.min(left);

@@ -88,7 +88,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 };
             }
             match self.dispatch_one(now, out, may_take) {
-                DispatchStep::Delivered(_) | DispatchStep::Expired => {}
+                DispatchStep::Delivered(_) | DispatchStep::Expired | DispatchStep::NextChanged => {}
                 DispatchStep::NoCredit | DispatchStep::Empty => {
                     return LimitCheck::Refused { dead_letter };
                 }
@@ -124,7 +124,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 return;
             }
             match self.dispatch_one(now, out, may_take) {
-                DispatchStep::Delivered(_) | DispatchStep::Expired => {}
+                DispatchStep::Delivered(_) | DispatchStep::Expired | DispatchStep::NextChanged => {}
                 DispatchStep::NoCredit => self.drop_head(out),
                 DispatchStep::Empty if self.first_to_drop().is_some() => self.drop_head(out),
                 DispatchStep::Empty => return,
@@ -147,11 +147,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
-    /// Returns the first ready message, or else the oldest scheduled one. Those in backoff are first.
+    /// Returns the first ready message, or else the oldest scheduled one.
     fn first_to_drop(&self) -> Option<TablePosition> {
-        (self.backoff_positions().next())
-            .or_else(|| self.ready.head().map(|head| head.position))
-            .or_else(|| self.oldest_scheduled())
+        let head = self.ready.head().map(|head| head.position);
+        head.or_else(|| self.oldest_scheduled())
     }
 
     fn drop_head(&mut self, out: &mut Effects<C>) {
@@ -169,17 +168,15 @@ impl<C: ContentHandle> QueueMachine<C> {
             && self.has_waiting_consumer()
     }
 
-    /// Returns how many messages in backoff the consumers have credit for, and how many others.
-    fn divided_credit(&self) -> (u64, u64) {
+    /// Returns how many ready messages the consumers would hold if nothing held them back.
+    fn spared_count(&self) -> u64 {
         let credit = self.consumer_credit();
-        let in_backoff = credit.min(self.backoff_amount().messages);
-        (in_backoff, self.usable_credit(credit - in_backoff))
+        (self.usable_credit(credit)).max(credit.min(self.waiting_count()))
     }
 
     /// Drops the first ready message that no consumer has credit for. Returns whether there is one.
     fn drop_first_without_credit(&mut self, out: &mut Effects<C>) -> bool {
-        let (in_backoff, credit) = self.divided_credit();
-        let credit = usize::try_from(credit).unwrap_or(usize::MAX);
+        let credit = usize::try_from(self.spared_count()).unwrap_or(usize::MAX);
         let mut ready = self.ready.positions(&self.table);
         let first = match self.groups() {
             None => ready.nth(credit),
@@ -189,7 +186,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
         };
         drop(ready);
-        let first = self.backoff_positions().nth(in_backoff as usize).or(first);
         let Some(position) = first.or_else(|| self.oldest_scheduled()) else {
             return false;
         };
@@ -204,13 +200,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         let mut excess_bytes = bytes
             .saturating_add(more_bytes)
             .saturating_sub(self.rules.max_bytes);
-        let (in_backoff, credit) = self.divided_credit();
+        let credit = self.spared_count();
         if excess_bytes == 0 {
-            return excess > in_backoff + credit.min(self.amounts.ready.messages);
+            return excess > credit.min(self.amounts.ready.messages);
         }
-        let retries = self.backoff_positions().take(in_backoff as usize);
-        let retries = retries.filter_map(|place| Some(self.table.get(place)?.bytes));
-        for bytes in retries.chain(self.upcoming(credit).map(|(_, bytes)| bytes)) {
+        for (_, bytes) in self.upcoming(credit) {
             excess = excess.saturating_sub(1);
             excess_bytes = excess_bytes.saturating_sub(u64::from(bytes));
             if excess == 0 && excess_bytes == 0 {

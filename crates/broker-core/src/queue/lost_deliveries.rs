@@ -5,10 +5,10 @@ use rustc_hash::FxHashSet;
 
 use super::effect::Effects;
 use super::entry::EntryId;
+use super::failures::verdict;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
-use super::requeue::Counting;
 use crate::settings::QueueKind;
 use crate::settlement::{ReturnCause, Settlement};
 use crate::time::Timestamp;
@@ -107,8 +107,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         {
             // This delivery may already be counted by `mark_maybe_delivered`.
             message.acquired_count = acquired_count;
-            let lost = (place, ReturnCause::ConnectionLost);
-            self.requeue(now, lost, &mut Counting::Plain, out);
+            self.requeue(now, (place, ReturnCause::ConnectionLost.into()), out);
         }
     }
 
@@ -122,9 +121,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         cause: ReturnCause,
         out: &mut Effects<C>,
     ) {
-        let counts = self.rules.counts_towards_limit(cause);
-        // With isolation, only such a requeue would certainly have left a count.
-        let is_exact = counts && self.rules.is_delivery_limit_set && !cause.is_loss();
+        let counts = verdict::counts(&self.rules, cause.into());
         let (mut requeues, mut known) = (Vec::new(), FxHashSet::default());
         for (id, acquired_count) in deliveries {
             self.end_superseded(id, |_| true);
@@ -137,15 +134,21 @@ impl<C: ContentHandle> QueueMachine<C> {
                     || is_unclaimed
                     || matches!(message.state, State::Delayed | State::Scheduled))
                 && (message.acquired_count <= acquired_count
-                    || counts && message.delivery_count == 0 && !self.rules.isolates
-                    || is_exact && message.delivery_count == 0 && message.acquired_count == 1)
+                    || counts && message.delivery_count == 0)
                 && known.insert(id)
             {
                 message.acquired_count = message.acquired_count.max(acquired_count);
-                requeues.push((place, cause));
+                requeues.push((place, cause.into()));
             }
         }
-        self.requeue_together(now, &requeues, out);
+        if cause.is_loss() {
+            self.requeue_ended(now, &requeues, out);
+            self.isolate_suspects(now);
+        } else {
+            for requeue in requeues {
+                self.requeue_among(now, requeue, (verdict::Company::Alone, 0), out);
+            }
+        }
         self.after_settle(now, Settlement::Requeue(cause), out);
     }
 }

@@ -53,7 +53,7 @@ pub struct QueueMachine<C: ContentHandle> {
     pub(super) expiry_heap: Option<Box<ExpiryHeap>>,
     /// Present only with work queue settings or scheduled messages.
     pub(super) work: Option<Box<WorkState>>,
-    /// Present only after a failed delivery, in a queue that isolates poison messages.
+    /// Present only after a failed delivery in a quorum queue.
     pub(super) failures: Option<Box<Failures>>,
     pub(super) amounts: Amounts,
     /// See `entered`.
@@ -215,7 +215,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.rules.max_prefetch != max_prefetch {
             self.sync_max_prefetch();
         }
-        if self.failures.is_some() && !self.rules.isolates {
+        if !self.rules.isolates {
             self.forget_failures();
         }
         self.reset_timeouts();
@@ -275,9 +275,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         if self.dead_letters.is_some() {
             self.send_dead_letters(out);
         }
-        if self.failures.is_some() && purged < max {
-            self.forget_failures();
-        }
         purged
     }
 
@@ -287,7 +284,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.first());
         delayed
-            .or_else(|| self.backoff_positions().next())
             .or_else(|| self.oldest_scheduled())
             .or_else(|| self.next_dead_letter_to_purge())
     }
@@ -305,13 +301,13 @@ impl<C: ContentHandle> QueueMachine<C> {
         match state {
             State::Ready | State::Requeued | State::Returned => {
                 self.unlink_ready(state, level, place);
+                if let Some(failures) = &mut self.failures {
+                    failures.waits.remove(place);
+                }
             }
             State::Delayed => {
                 if let Some(delayed) = &mut self.delayed {
                     delayed.remove(place);
-                }
-                if let Some(failures) = &mut self.failures {
-                    failures.backoffs.remove(place, bytes);
                 }
             }
             State::Dead(reason) => {

@@ -14,7 +14,7 @@ pub(super) enum State {
     Requeued,
     /// Ready again, ahead of all levels (quorum queues).
     Returned,
-    /// Waiting for its retry delay to end, or in backoff (`failures::backoff`).
+    /// Waiting for its retry delay to end.
     Delayed,
     /// Waiting for its delivery time. It has never been ready.
     Scheduled,

@@ -30,7 +30,7 @@ struct PositionRun {
 }
 
 impl PositionRun {
-    fn positions(self) -> impl DoubleEndedIterator<Item = TablePosition> {
+    fn positions(self) -> impl Iterator<Item = TablePosition> {
         (0..self.len).map(move |number| self.first.plus(number))
     }
 }
@@ -53,7 +53,7 @@ impl Fifo {
     }
 
     /// Returns all positions from the front, including the stale ones.
-    fn iter(&self) -> impl DoubleEndedIterator<Item = TablePosition> {
+    fn iter(&self) -> impl Iterator<Item = TablePosition> {
         self.runs.iter().copied().flat_map(PositionRun::positions)
     }
 
@@ -296,38 +296,20 @@ impl ReadyQueue {
         self.returned.get_or_insert_default().fifo.push(place);
     }
 
-    /// Puts the returned messages into the order of their arrival. Costs a pass over them.
-    pub(super) fn sort_returned(&mut self) {
-        if self.returned_positions().is_sorted() {
-            return;
-        }
+    /// Puts these returned messages ahead of the others. Both keep their order. Costs a pass over them.
+    pub(super) fn put_returned_first(&mut self, is_first: impl Fn(TablePosition) -> bool) {
         let mut places = Vec::from_iter(self.returned_positions());
-        places.sort_unstable();
-        self.replace_returned(places);
-    }
-
-    /// Puts a returned message ahead of the others. Costs a pass over them.
-    pub(super) fn move_to_front_of_returned(&mut self, first: TablePosition) {
-        let mut places = Vec::from_iter(self.returned_positions());
-        places.sort_by_key(|place| *place != first);
-        self.replace_returned(places);
-    }
-
-    fn replace_returned(&mut self, places: Vec<TablePosition>) {
+        places.sort_by_cached_key(|place| !is_first(*place));
         self.returned = None;
         for place in places {
             self.push_returned(place);
         }
     }
 
-    /// Returns the last arrival among the messages that have never been requeued.
-    pub(super) fn newest<C: ContentHandle>(
-        &self,
-        table: &MessageTable<C>,
-    ) -> Option<TablePosition> {
-        let is_stale = is_stale_in_level(table);
-        let last = |level: &PriorityLevel| level.fifo.iter().rfind(|place| !is_stale(*place));
-        self.levels.iter().filter_map(last).max()
+    /// Returns the next message behind the returned ones.
+    pub(super) fn first_in_levels(&self) -> Option<TablePosition> {
+        let head = (self.heads()).find(|head| head.source != HeadSource::Returned);
+        head.map(|head| head.position)
     }
 
     /// Takes the returned messages out, so that the head is that of the levels. No message may be
@@ -388,7 +370,7 @@ impl ReadyQueue {
         returned.chain(levels)
     }
 
-    pub(super) fn returned_positions(&self) -> impl Iterator<Item = TablePosition> {
+    fn returned_positions(&self) -> impl Iterator<Item = TablePosition> {
         self.returned.iter().flat_map(|returned| {
             let mut stale = StalePositions(returned.stale.0.clone());
             returned

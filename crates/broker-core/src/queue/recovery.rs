@@ -205,7 +205,6 @@ impl<C: ContentHandle> QueueMachine<C> {
             // The end of a delay is not logged, so a delayed message that is due counts as ready.
             // Neither is the end of a schedule, which the earlier leader's clock decided.
             if self.is_ready_or_scheduled(place)
-                || self.is_in_backoff(place)
                 || self.due_of(*id).is_some_and(|due| due <= now)
                 || channel != ABSENT && self.is_held_for_absent(place)
             {
@@ -274,10 +273,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     fn view<'a>(&self, id: EntryId, message: Cow<'a, Message<C>>) -> EntryView<'a, C> {
         let state = match message.state {
             State::Ready | State::Requeued | State::Returned => EntryState::Ready,
-            // A message in backoff has no time of its own.
-            State::Delayed => {
-                (self.due_of(id)).map_or(EntryState::Ready, |until| EntryState::Delayed { until })
-            }
+            State::Delayed => EntryState::Delayed {
+                until: self.due_of(id).unwrap_or_default(),
+            },
             State::Scheduled => {
                 let place = self.table.look_up(id).zip(self.work.as_ref());
                 let until = place.and_then(|(place, work)| work.scheduled.due_of(place));

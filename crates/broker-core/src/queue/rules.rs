@@ -15,7 +15,7 @@ use super::consumer::Pause;
 use super::consumer::slots::NO_LIMIT;
 use super::entry::EntryId;
 use super::{QUORUM_PRIORITY_DEFAULT, QUORUM_PRIORITY_MAX};
-use crate::settlement::ReturnCause;
+use crate::settlement::Requeue;
 
 /// What happens at a length limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(super) struct QueueRules {
     pub(super) max_consumers: Option<NonZeroU32>,
     pub(super) max_prefetch: Option<u16>,
     pub(super) timeout_action: ConsumerTimeoutAction,
-    delivery_limit_counts: DeliveryLimitCounts,
+    pub(super) delivery_limit_counts: DeliveryLimitCounts,
     priority_max: u8,
     pub(super) max_length: u64,
     pub(super) max_bytes: u64,
@@ -50,7 +50,7 @@ pub(super) struct QueueRules {
     /// `NO_LIMIT` means that the queue does not expire.
     expires_ms: u64,
     pub(super) delivery_limit: Option<u32>,
-    pub(super) is_delivery_limit_set: bool,
+    pub(super) ignores_nacks: bool,
     pub(super) isolates: bool,
     pub(super) expire_anywhere: bool,
     pub(super) records_acks: bool,
@@ -92,7 +92,7 @@ impl QueueRules {
                 || settings.drops_by_source && settings.message_ttl_ms.is_none(),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
-            is_delivery_limit_set: settings.is_delivery_limit_set,
+            ignores_nacks: settings.ignores_nacks,
             isolates: settings.isolate_poison_messages,
             expire_anywhere: settings.expire_anywhere,
             records_acks: settings.record_acks,
@@ -168,15 +168,6 @@ impl QueueRules {
         previous
     }
 
-    /// Returns whether a return with this cause increments the delivery count.
-    // rabbitmq: quorum, delivery counting
-    pub(super) fn counts_towards_limit(&self, cause: ReturnCause) -> bool {
-        match self.delivery_limit_counts {
-            DeliveryLimitCounts::Returns => cause != ReturnCause::Broker,
-            DeliveryLimitCounts::Failures => cause.is_failure(),
-        }
-    }
-
     /// Returns whether dead letters carry their delivery history in headers. With RabbitMQ's way of
     /// counting deliveries they do not, so that they look exactly like RabbitMQ's.
     pub(super) fn reports_history(&self) -> bool {
@@ -191,19 +182,22 @@ impl QueueRules {
     /// Returns the delayed retry that applies to a return with this cause. Which causes are failures
     /// is independent of which ones count towards the delivery limit.
     // rabbitmq: quorum, delayed retry
-    pub(super) fn delayed_retry(&self, cause: ReturnCause) -> Option<DelayedRetry> {
+    pub(super) fn delayed_retry(&self, requeue: Requeue) -> Option<DelayedRetry> {
+        // A close that the broker has caused is no answer of the client.
+        let is_failure =
+            requeue.cause.is_failure() && !(requeue.is_excused && requeue.cause.is_loss());
         self.retry
             .as_deref()
             .copied()
             .filter(|retry| match retry.kind {
                 DelayedRetryKind::All => true,
-                DelayedRetryKind::Failed => cause.is_failure(),
-                DelayedRetryKind::Returned => !cause.is_failure(),
+                DelayedRetryKind::Failed => is_failure,
+                DelayedRetryKind::Returned => !is_failure,
             })
     }
 }
 
-/// Returns the delay for the `nth` counted return or failure of a message. The jitter is derived from the
+/// Returns the delay for the `nth` return of a message. The jitter is derived from the
 /// message id and the count, so every replica and every replay computes the same delay.
 pub(super) fn retry_delay_ms(retry: DelayedRetry, nth: u32, id: EntryId) -> u64 {
     let grown_ms = match retry.multiplier_permille {

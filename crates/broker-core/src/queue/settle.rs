@@ -9,7 +9,6 @@ use super::handle::ContentHandle;
 use super::machine::{QueueMachine, take_history};
 use super::message::State;
 use super::removal::RemovalReason;
-use super::requeue::Counting;
 use super::table::TablePosition;
 use super::unacked::UnackedDelivery;
 use crate::dead_letter::{Attempt, AttemptOutcome, DeathReason};
@@ -41,14 +40,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) -> u32 {
         let (mut settled, mut rest) = (0, ids);
-        let mut counting = Counting::Plain;
-        if let Settlement::Requeue(cause) = how
-            && self.rules.isolates
-        {
-            let held = ids.iter().filter_map(|id| self.find_unacked(channel, *id));
-            let requeues = Vec::from_iter(held.map(|(place, _)| (place, cause)));
-            counting = self.counting_of(now, &requeues);
-        }
         while let Some(id) = rest.first() {
             let done = match how {
                 Settlement::Ack if self.tracks_messages() => self.ack_one(now, channel, *id, out),
@@ -64,7 +55,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                     1
                 }),
                 Settlement::Requeue(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
-                    self.requeue(now, (place, cause), &mut counting, out);
+                    self.requeue(now, (place, cause.into()), out);
                     1
                 }),
             };
@@ -176,7 +167,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     ) -> Option<usize> {
         let cell_index = self.table.locate_id(*ids.first()?)?;
         let (mut acked, mut last) = (Amount::default(), None);
-        let has_failed = self.histories.is_some() || self.failures.is_some();
+        let has_failed = self.histories.is_some();
         self.table.with_cursor(cell_index, |cursor| {
             for id in ids {
                 let (next, message) = cursor.peek()?;
@@ -198,15 +189,10 @@ impl<C: ContentHandle> QueueMachine<C> {
                 }
                 self.unacked_slab.remove(&mut lease.unacked, hold);
                 lease.ack_latency.record(now, since);
-                lease.failures.since_ack = 0;
-                let is_success = !lease.is_reservation;
                 if !lease.is_in_ring() {
                     refresh_slot(&mut self.slots, &mut self.round_robin, at);
                 }
                 if has_failed {
-                    if let Some(failures) = self.failures.as_mut().filter(|_| is_success) {
-                        failures.on_ack((since, place), self.histories.as_deref());
-                    }
                     take_history(&mut self.histories, place);
                 }
                 let (id, message) = cursor.take()?;
@@ -238,12 +224,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (place, hold) = self.find_unacked(channel, id)?;
         let UnackedDelivery { slot, since, .. } = *self.unacked_slab.get(hold);
         self.slots.get_mut(slot).ack_latency.record(now, since);
-        self.slots.get_mut(slot).failures.since_ack = 0;
-        if let Some(failures) = &mut self.failures
-            && !self.slots.get(slot).is_reservation
-        {
-            failures.on_ack((since, place), self.histories.as_deref());
-        }
         if self.slots.get(slot).is_reservation {
             // An operator has moved it, and nobody has processed it.
             self.forget_key(place);
@@ -276,7 +256,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         let lease = self.slot_of(place);
-        self.note_discard(place);
         self.record_attempt(now, place, AttemptOutcome::Discarded(cause), 0);
         if let Some(message) = self.table.get_mut(place) {
             // Count the delivery that has just ended.
@@ -375,7 +354,10 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(super) fn after_settle(&mut self, now: Timestamp, how: Settlement, out: &mut Effects<C>) {
         self.elect_after_settle(out);
         if self.failures.is_some() {
-            self.release_retries(now);
+            if !matches!(how, Settlement::Requeue(_)) {
+                self.note_success();
+            }
+            self.review_failures(now, out);
         }
         if self.rules.kind == QueueKind::Quorum {
             // A quorum queue counts as used for as long as it has unacked messages.

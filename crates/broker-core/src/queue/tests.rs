@@ -4,6 +4,7 @@ mod batch;
 mod failures;
 mod load;
 mod memory;
+mod same_order;
 mod scenarios;
 mod script;
 mod work;

@@ -634,7 +634,7 @@ impl Naive {
                 .delivery_limit
                 .is_none_or(|limit| delivery_count <= limit || cause == ReturnCause::Broker)
         );
-        match (until, self.retry_within(cause, delivery_count)) {
+        match (until, self.retry_within(cause, counts)) {
             (None, None) => {}
             (Some(until), Some((from, to))) => assert!((from..=to).contains(&until)),
             (until, wanted) => panic!("held back until {until:?}, wanted {wanted:?}"),
@@ -653,7 +653,7 @@ impl Naive {
     fn retry_within(
         &self,
         cause: ReturnCause,
-        delivery_count: u32,
+        (delivery_count, acquired_count): (u32, u32),
     ) -> Option<(Timestamp, Timestamp)> {
         let retry = self.settings.delayed_retry?;
         let failure = matches!(
@@ -665,11 +665,12 @@ impl Naive {
             DelayedRetryKind::Failed => failure,
             DelayedRetryKind::Returned => !failure,
         };
-        let times = delivery_count.max(1);
         let mut delay = retry.min_ms as f64;
         match retry.multiplier_permille {
-            None => delay *= f64::from(times),
-            Some(permille) => (1..times).for_each(|_| delay *= f64::from(permille) / 1000.0),
+            None => delay *= f64::from(delivery_count.max(1)),
+            Some(permille) => {
+                (1..acquired_count).for_each(|_| delay *= f64::from(permille) / 1000.0)
+            }
         }
         let longest = (delay as u64).min(retry.max_ms);
         let jitter = longest * u64::from(retry.jitter_percent) / 100;

@@ -159,6 +159,7 @@ impl Queue {
         let (id, tag) = (consumer.id, consumer.tag.clone());
         let (machine, effects) = state.machine_and_effects();
         machine.add_consumer(now, consumer, effects)?;
+        machine.set_connection(id, channel.connection.id.0);
         state.clients.add_consumer(channel, id, tag);
         self.run(context, now, &mut state, deferred);
         Ok(())

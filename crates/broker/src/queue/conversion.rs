@@ -245,6 +245,7 @@ impl Queue {
                 channel.consumer_cancelled(&tag);
                 continue;
             }
+            next.machine.set_connection(id, channel.connection.id.0);
             next.clients.add_consumer(channel, id, tag);
             if let Some(arguments) = clients.arguments.remove(&id) {
                 next.clients.arguments.insert(id, arguments);

@@ -141,6 +141,7 @@ impl Queue {
                     machine.check_consumer_limit(context.is_resyncing(self.driver))?;
                 }
                 machine.add_consumer(now, consumer, effects)?;
+                machine.set_connection(id, channel.connection.id.0);
                 if channel.connection.is_remote() {
                     machine.require_receipts(id);
                 }

@@ -118,9 +118,6 @@ const STUCK_LATENCY_FACTOR: u64 = 4;
 /// The time that a consumer has for its first ack.
 pub(crate) const FIRST_ACK_MS: u64 = 10_000;
 
-pub(crate) const POISON_LOOP_NEXT_STEP: &str =
-    "fix how the application handles it, or set delivery-limit or delayed-retry-type";
-
 /// Returns whether a consumer whose oldest delivery has this age is stuck. `ack_latency_ms` is
 /// `None` if it has never acknowledged.
 pub(crate) fn is_stuck(oldest_unacked_ms: u64, ack_latency_ms: Option<u64>) -> bool {
@@ -317,7 +314,11 @@ impl QueueLoad {
         }
         if self.has_poison_loop && self.ready + self.unacked > 0 {
             let text = "a message keeps being requeued and redelivered".to_owned();
-            return of("poison_loop", text, Some(POISON_LOOP_NEXT_STEP.into()));
+            return of(
+                "poison_loop",
+                text,
+                Some(failures::FAILING_NEXT_STEP.into()),
+            );
         }
         if let Some(limit) = &self.work_limit {
             return limit.clone();

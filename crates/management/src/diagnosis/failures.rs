@@ -3,18 +3,14 @@
 //! Failures are always mentioned. They become the verdict only if nothing else limits the queue, or if
 //! everything fails.
 
-use broker_core::queue::{AttemptOutcome, FailurePattern, FailureReport};
+use broker_core::queue::{AttemptOutcome, FailureReport};
 use management_api::text::{counted, duration_ms};
 
 use super::bottleneck::{QueueDiagnosis, QueueLoad};
 
-/// Up to this many messages can fail for reasons of their own.
-const FEW_MESSAGES: u64 = 10;
-
-const OUTAGE_STEP: &str = "check the consumers and what they depend on; the queue \
-     recovers by itself when a delivery succeeds";
-const UNWITNESSED_STEP: &str = "check the consumers and what they depend on; if the messages are at \
-     fault, remove them, or set delivery-limit";
+/// It never names a delivery limit, which would dead-letter the backlog in an outage.
+pub(super) const FAILING_NEXT_STEP: &str = "check the consumers and what they depend on; if a \
+     message itself is at fault, remove it, or have its consumer reject it without a requeue";
 
 /// The failed messages of a queue.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -65,36 +61,28 @@ impl Failures {
     }
 }
 
-/// Says how many messages fail, since when, how, and whether that counts against them. It leaves out
-/// the application's reason, which not every user may see.
+/// Says what fails, since when and how. It leaves out the application's reason, which not every user
+/// may see.
 pub(super) fn describe(report: &FailureReport, delivery_limit: Option<u32>, now_ms: u64) -> String {
-    let failed = format!(
+    let mut text = format!(
         "{} failed in the last {}, most recently by {}",
         counted(report.messages, "message"),
         duration_ms(now_ms.saturating_sub(report.since.0)),
         AttemptOutcome::Returned(report.cause).name()
     );
-    match (report.pattern, delivery_limit) {
-        (FailurePattern::Outage, _) => {
-            format!("{failed}; none succeeds, so deliveries are slowed and failures do not count")
-        }
-        (FailurePattern::Unwitnessed, _) => {
-            format!("{failed}; no other has succeeded since, so failures do not count")
-        }
-        (FailurePattern::Counted, Some(limit)) => {
-            let count = report.highest_count;
-            format!("{failed}; the highest delivery count is {count} of {limit}")
-        }
-        (FailurePattern::Counted, None) => failed,
+    if report.is_outage() {
+        let failures = report.outage_failures;
+        text += &format!("; none succeeds, after {failures} failed attempts");
     }
-}
-
-pub(super) fn next_step(pattern: FailurePattern) -> &'static str {
-    match pattern {
-        FailurePattern::Outage => OUTAGE_STEP,
-        FailurePattern::Unwitnessed => UNWITNESSED_STEP,
-        FailurePattern::Counted => "check the consumers and what they depend on",
+    if let Some(limit) = delivery_limit.filter(|_| report.highest_count > 0) {
+        let count = report.highest_count;
+        text += &format!("; the highest delivery count is {count} of {limit}");
     }
+    if report.suspects > 0 {
+        let suspects = counted(report.suspects, "message");
+        text += &format!("; {suspects} beyond the limit after a crash, and tried one at a time");
+    }
+    text
 }
 
 /// Adds a queue's failures to the diagnosis of its consumers, or replaces that with them.
@@ -104,7 +92,7 @@ pub(super) fn explain(load: &QueueLoad, mut verdict: QueueDiagnosis) -> QueueDia
         return verdict;
     };
     let report = failures.report.as_ref();
-    let is_outage = report.is_some_and(|report| report.pattern == FailurePattern::Outage);
+    let is_outage = report.is_some_and(FailureReport::is_outage);
     let has_acks = load.acked_per_s > 0.0;
     let is_all_failing = !has_acks && report.is_some_and(|report| report.messages >= load.unacked);
     // Slow jobs have no acks either, but then nothing is delivered.
@@ -123,15 +111,11 @@ pub(super) fn explain(load: &QueueLoad, mut verdict: QueueDiagnosis) -> QueueDia
         verdict.text = format!("{}; {text}", verdict.text);
         return verdict;
     }
-    let is_failing = |report: &&FailureReport| match report.pattern {
-        FailurePattern::Outage | FailurePattern::Unwitnessed => true,
-        FailurePattern::Counted => is_churning || (!has_acks && report.messages > FEW_MESSAGES),
-    };
-    match report.filter(is_failing) {
-        Some(report) => QueueDiagnosis {
+    match report.filter(|_| is_outage || is_churning) {
+        Some(_) => QueueDiagnosis {
             name: "failing",
             text: format!("deliveries are failing: {text}"),
-            next_step: Some(next_step(report.pattern).to_owned()),
+            next_step: Some(FAILING_NEXT_STEP.to_owned()),
         },
         None => QueueDiagnosis {
             name: "retrying",
@@ -170,10 +154,12 @@ mod tests {
         }
     }
 
-    fn failed(pattern: FailurePattern, messages: u64, waiting: u64) -> Failures {
+    fn failed(outage_failures: u64, messages: u64, waiting: u64) -> Failures {
         let report = FailureReport {
-            pattern,
+            outage_failures,
             since: Timestamp(0),
+            latest_at: Timestamp(179_000),
+            suspects: 0,
             messages,
             waiting,
             cause: ReturnCause::Nack,
@@ -191,15 +177,15 @@ mod tests {
 
     #[test]
     fn an_outage_is_the_verdict_whatever_the_consumers_hold() {
-        let outage = || failed(FailurePattern::Outage, 214, 200);
+        let outage = || failed(9_000, 214, 200);
         for (ready, unacked) in [(0, 5), (200, 0), (900, 0), (900, 10)] {
             let verdict = load(ready, unacked, outage()).diagnose();
             assert_eq!(verdict.name, "failing");
             assert_eq!(
                 verdict.text,
                 "deliveries are failing: 214 messages failed in the last 3 min 0 s, most recently \
-                 by nack; none succeeds, so deliveries are slowed and failures do not count; 200 \
-                 messages waiting for a retry; the next attempt is in 4 s"
+                 by nack; none succeeds, after 9000 failed attempts; the highest delivery count is \
+                 12 of 20; 200 messages waiting for a retry; the next attempt is in 4 s"
             );
         }
         let mut paused = load(200, 0, outage());
@@ -212,7 +198,7 @@ mod tests {
     #[test]
     fn counted_failures_of_everything_are_no_health_and_no_lack_of_consumers() {
         for (ready, unacked) in [(0, 5), (900, 10)] {
-            let mut churning = load(ready, unacked, failed(FailurePattern::Counted, 10, 0));
+            let mut churning = load(ready, unacked, failed(0, 10, 0));
             churning.delivered_per_s = 500.0;
             assert_eq!(churning.diagnose().name, "failing");
         }
@@ -242,7 +228,7 @@ mod tests {
             (900, 10, 50.0, "consumers_are_the_limit"),
             (900, 10, 0.0, "consumers_are_the_limit"),
         ] {
-            let mut busy = load(ready, unacked, failed(FailurePattern::Counted, 1, 1));
+            let mut busy = load(ready, unacked, failed(0, 1, 1));
             (busy.acked_per_s, busy.delivered_per_s) = (acked_per_s, acked_per_s);
             let verdict = busy.diagnose();
             assert_eq!(verdict.name, name);

@@ -13,7 +13,7 @@ use broker::admin::{
 use broker_core::dead_letter::DeadLetterBlock;
 use broker_core::flow::{CapacityLimits, DiskLimit};
 use broker_core::metadata::{ExchangeRecord, QueueRecord};
-use broker_core::queue::{FailurePattern, FailureReport, RemovalCounts};
+use broker_core::queue::{FailureReport, RemovalCounts};
 use broker_core::{ConsumerTag, QueueName, VhostName};
 
 pub(crate) use self::kinds::Kind;
@@ -283,9 +283,6 @@ impl Condition {
             Self::Drops(drops) => drops.is_ongoing,
             Self::Queue(_, QueueCondition::PublishersBlocked { channels, .. }) => *channels > 0,
             Self::Queue(_, QueueCondition::ConsumerStuck { stalls_queue, .. }) => *stalls_queue,
-            Self::Queue(_, QueueCondition::DeliveriesFailing { report, .. }) => {
-                report.pattern == FailurePattern::Outage
-            }
             _ => false,
         }
     }

@@ -111,7 +111,7 @@ impl Resolver<'_> {
             // `Metadata::settings_of` takes this from the queue's record.
             paused: false,
             delivery_limit: self.delivery_limit(base.delivery_limit),
-            is_delivery_limit_set: self.is_delivery_limit_set(base.is_delivery_limit_set),
+            ignores_nacks: is_quorum && self.ignores_nacks(base.ignores_nacks),
             delivery_limit_counts: self
                 .word(rows::DELIVERY_LIMIT_COUNTS, DeliveryLimitCounts::parse)
                 .unwrap_or(base.delivery_limit_counts),
@@ -296,13 +296,17 @@ impl Resolver<'_> {
         }
     }
 
-    /// Returns whether a limit applies that the user has chosen. `by_default` says that of the node's.
-    fn is_delivery_limit_set(&self, by_default: bool) -> bool {
+    /// Returns whether the user has chosen neither a limit nor what counts. `by_default` says that of
+    /// the node's settings.
+    fn ignores_nacks(&self, by_default: bool) -> bool {
+        let is_word = |value: &PolicyValue| value.as_text().is_some();
         let is_limit = |value: &PolicyValue| value.as_integer().is_some();
-        match self.inputs.winner(rows::DELIVERY_LIMIT, is_limit) {
-            Some((limit, _)) => unsigned(&limit).is_some(),
-            None => by_default && !is_buffer(self.inputs.arguments),
-        }
+        let counts = self.inputs.winner(rows::DELIVERY_LIMIT_COUNTS, is_word);
+        counts.is_none()
+            && match self.inputs.winner(rows::DELIVERY_LIMIT, is_limit) {
+                Some((limit, _)) => unsigned(&limit).is_none(),
+                None => by_default || is_buffer(self.inputs.arguments),
+            }
     }
 
     fn consumer_timeout(&mut self, default: Option<u64>) -> Option<u64> {

@@ -5,10 +5,8 @@ use super::slots::{ConsumerSlot, NO_LIMIT, SlotRole};
 use super::{Consumer, ConsumerState, ConsumerView, Pause};
 use crate::queue::effect::{Effects, QueueError};
 use crate::queue::entry::{ChannelId, ConsumerId};
-use crate::queue::failures::ConsumerFailures;
 use crate::queue::handle::ContentHandle;
 use crate::queue::machine::QueueMachine;
-use crate::queue::requeue::Counting;
 use crate::queue::table::TablePosition;
 use crate::queue::unacked::UnackedList;
 use crate::queue::{ABSENT, CONSUMERS_PER_QUEUE_MAX, QUORUM_UNLIMITED_PREFETCH};
@@ -40,7 +38,6 @@ impl<C: ContentHandle> QueueMachine<C> {
         } else {
             self.round_robin.join(at, &mut self.slots);
         }
-        self.resume_retries(now);
         Ok(())
     }
 
@@ -131,7 +128,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ring_links: None,
             is_held_back: false,
             ack_latency: AckLatency::default(),
-            failures: ConsumerFailures::default(),
+            connection: consumer.channel.0,
             exempt_until: Timestamp::default(),
             role: SlotRole::Consumer(Box::new(consumer)),
         }
@@ -145,6 +142,14 @@ impl<C: ContentHandle> QueueMachine<C> {
             && std::mem::take(&mut slot.no_ack)
         {
             (slot.is_reservation, slot.timeout_ms) = (true, NO_LIMIT);
+        }
+    }
+
+    /// Says which consumers share a connection, and so may share a crash: those with the same number.
+    /// It must differ from the ids of other connections' channels.
+    pub fn set_connection(&mut self, consumer: ConsumerId, connection: u64) {
+        if let Some(at) = self.slots.find(consumer) {
+            self.slots.get_mut(at).connection = connection;
         }
     }
 
@@ -256,8 +261,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     pub(in crate::queue) fn cancel_consumer(&mut self, at: u32, by_timeout: bool) {
         self.round_robin.leave(at, &mut self.slots);
         self.remove_candidate(at);
-        let slot = self.slots.get_mut(at);
-        slot.failures.on_cancel(&self.rules, slot.unacked.len());
+        self.end_waits();
         self.slots.cancel(at, by_timeout);
     }
 
@@ -286,38 +290,25 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
             self.cancel_consumer(*at, false);
         }
-        let had_consumer = leases
-            .iter()
-            .any(|at| self.slots.get(*at).identity.is_some());
         let mut requeues = Vec::new();
         for at in leases {
             // A client that a timeout has cancelled closes for that reason.
             let is_for_timeout = cause == ReturnCause::Timeout || timed_out.contains(&at);
             requeues.extend(self.unacked_positions(at).into_iter().map(|place| {
                 let is_exempt = is_for_timeout && self.is_exempt_from_timeout(place);
-                (
-                    place,
-                    if is_exempt {
-                        ReturnCause::Broker
-                    } else {
-                        cause
-                    },
-                )
+                (place, cause.excused_if(is_exempt))
             }));
         }
-        if channel == ABSENT {
-            for (place, cause) in requeues {
-                self.requeue(now, (place, cause), &mut Counting::Plain, out);
+        self.keep_rejects(channel, out);
+        // A node's crash makes no suspects.
+        if channel == ABSENT || cause == ReturnCause::NodeDown {
+            for requeue in requeues {
+                self.requeue(now, requeue, out);
             }
         } else {
-            self.requeue_together(now, &requeues, out);
+            self.requeue_ended(now, &requeues, out);
         }
-        if had_consumer
-            && !self.has_consumers()
-            && let Some(failures) = &mut self.failures
-        {
-            failures.backoffs.stop_clock(now);
-        }
+        self.isolate_suspects(now);
         for at in self.slots.of_channel(channel) {
             self.slots.remove_if_idle(at);
         }

@@ -99,23 +99,6 @@ impl RoundRobin {
         }
     }
 
-    /// Returns the slots of the highest priority that has any, in the order of their turns.
-    pub(in crate::queue) fn in_turn(&self, leases: &ConsumerSlots) -> impl Iterator<Item = u32> {
-        let first = self.rings.last().map(|ring| ring.first);
-        std::iter::successors(first, move |at| {
-            Some(leases.get(*at).ring_links?.behind).filter(|next| Some(*next) != first)
-        })
-    }
-
-    /// Gives a slot that can receive the next turn in its ring.
-    pub(in crate::queue) fn move_to_front(&mut self, at: u32, leases: &mut ConsumerSlots) {
-        self.leave(at, leases);
-        self.join(at, leases);
-        if let Ok(index) = self.ring_of(leases.get(at).priority) {
-            self.rings[index].first = at;
-        }
-    }
-
     /// Removes a slot from its ring, at any position.
     pub(in crate::queue) fn leave(&mut self, at: u32, leases: &mut ConsumerSlots) {
         let lease = leases.get_mut(at);

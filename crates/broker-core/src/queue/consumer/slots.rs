@@ -14,7 +14,6 @@ use super::round_robin::RingLinks;
 use super::{Consumer, Pause};
 use crate::names::ConsumerTag;
 use crate::queue::entry::{ChannelId, ConsumerId};
-use crate::queue::failures::ConsumerFailures;
 use crate::queue::unacked::UnackedList;
 use crate::time::Timestamp;
 
@@ -60,7 +59,8 @@ pub(in crate::queue) struct ConsumerSlot {
     /// Whether the slot is counted in `SlotIndex::held_back`.
     pub(in crate::queue) is_held_back: bool,
     pub(in crate::queue) ack_latency: AckLatency,
-    pub(in crate::queue) failures: ConsumerFailures,
+    /// Equal for the consumers of one connection. Without `set_connection`, it is the channel's id.
+    pub(in crate::queue) connection: u64,
     /// A timeout does not count against deliveries up to this time. They have waited for the broker,
     /// or behind an older delivery that timed out.
     pub(in crate::queue) exempt_until: Timestamp,

@@ -1,30 +1,37 @@
-//! What an operator is told about a queue whose deliveries fail.
+//! What an operator is told about a queue whose deliveries fail. No rule depends on it.
 
 use std::sync::Arc;
 
-use super::evidence::LatestFailure;
+use crate::dead_letter::AttemptOutcome;
+use crate::queue::entry::EntryId;
 use crate::queue::handle::ContentHandle;
 use crate::queue::machine::QueueMachine;
-use crate::queue::message::State;
+use crate::queue::table::TablePosition;
 use crate::settlement::ReturnCause;
 use crate::time::{Millis, Timestamp};
 
-/// A message keeps failing once it has failed this often.
-const REPEATED_FAILURES: u32 = 3;
-/// Attempts that run for this much longer than the last failure took may well succeed.
-const PROMISING_AFTER: Millis = Millis(60_000);
+/// Failures are taken for an outage from this number on, if no delivery succeeds between them.
+const OUTAGE_FAILURES: u64 = 3;
+/// Failures are over once attempts have run for this much longer than the last one took, or
+/// once no failed message has been left for this long.
+const OVER_AFTER: Millis = Millis(60_000);
 
 /// The state of a queue whose deliveries fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailureReport {
-    /// What the queue makes of the failures.
-    pub pattern: FailurePattern,
-    /// When the first of them happened.
+    /// How many deliveries have failed since one was last acknowledged or discarded. 0 unless that
+    /// looks like an outage.
+    pub outage_failures: u64,
+    /// When the outage began, or else when the first of `messages` failed.
     pub since: Timestamp,
-    /// The distinct messages that are failing.
+    /// When the latest failure happened.
+    pub latest_at: Timestamp,
+    /// The messages that have failed and are still in the queue.
     pub messages: u64,
-    /// The messages that wait for their next attempt, in backoff or for a delayed retry.
+    /// The messages that wait for their next attempt, in an endless loop or for a delayed retry.
     pub waiting: u64,
+    /// The messages that a crash has taken beyond the delivery limit, and that are tried apart.
+    pub suspects: u64,
     /// How the latest failure ended.
     pub cause: ReturnCause,
     /// The latest reason that a consumer has given.
@@ -35,89 +42,104 @@ pub struct FailureReport {
     pub highest_count: u32,
 }
 
-/// What a queue makes of its failed deliveries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailurePattern {
-    /// Everything fails. Deliveries are slowed, and failures do not count.
-    Outage,
-    /// A few messages keep failing and no others have succeeded since, so they are kept.
-    Unwitnessed,
-    /// Some messages fail, and their failures count when they are singled out.
-    Counted,
+impl FailureReport {
+    /// Returns whether deliveries keep failing and none succeeds.
+    pub fn is_outage(&self) -> bool {
+        self.outage_failures > 0
+    }
+}
+
+/// What the leader knows about the last requeue of one message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MessageFailure {
+    /// How the delivery ended.
+    pub outcome: AttemptOutcome,
+    /// The latest reason that a consumer has given.
+    pub reason: Option<Arc<str>>,
+    /// When the message is delivered at the latest, if it is ready but waits in an endless loop.
+    pub waits_until: Option<Timestamp>,
+}
+
+/// The latest failure, and those before it since a delivery last succeeded.
+#[derive(Debug)]
+pub(super) struct LatestFailures {
+    count: u64,
+    since: Timestamp,
+    at: Timestamp,
+    held: Millis,
+    cause: ReturnCause,
+    reason: Option<Arc<str>>,
 }
 
 impl<C: ContentHandle> QueueMachine<C> {
+    /// Notes a delivery that its client is about to requeue.
+    pub(in crate::queue) fn note_failure(
+        &mut self,
+        now: Timestamp,
+        place: TablePosition,
+        cause: ReturnCause,
+    ) {
+        let since = self.delivery_of(place).map_or(now, |(since, _)| since);
+        let is_first = self.histories.is_none();
+        let reason = (self.histories.get_or_insert_default()).note_failure(place, now);
+        let latest = &mut self.failures.get_or_insert_default().latest;
+        let earlier = (latest.take())
+            .filter(|it| it.count > 0 && !(is_first && now.since(it.at) > OVER_AFTER));
+        *latest = Some(LatestFailures {
+            count: earlier.as_ref().map_or(0, |it| it.count) + 1,
+            since: earlier.as_ref().map_or(now, |it| it.since),
+            at: now,
+            // A channel may end at any time, as in a deploy.
+            held: now.since(if cause.is_loss() { now } else { since }),
+            cause,
+            reason: reason.or(earlier.and_then(|it| it.reason)),
+        });
+    }
+
+    /// Notes that a client has acknowledged or discarded a delivery.
+    pub(in crate::queue) fn note_success(&mut self) {
+        if let Some(latest) = self.failures.as_mut().and_then(|it| it.latest.as_mut()) {
+            latest.count = 0;
+        }
+    }
+
     /// Describes the failures of the messages that are still in the queue. Only the leader knows
     /// them. Costs a pass over the delivery histories.
     pub fn failure_report(&self, now: Timestamp) -> Option<FailureReport> {
         let (state, histories) = self.failures.as_ref().zip(self.histories.as_ref())?;
-        let (evidence, latest) = (&state.evidence, state.evidence.latest()?);
-        let (mut all, mut kept) = (Failing::default(), Failing::default());
-        for (place, record) in histories.failure_records() {
-            let message = self.table.get(place);
-            let Some(message) = message.filter(|it| !matches!(it.state, State::Dead(_))) else {
-                continue;
-            };
-            all.add(record.first_at, message.delivery_count);
-            if record.failures >= REPEATED_FAILURES
-                && !record.is_counted
-                && !evidence.is_witnessed(record, self.rules.single_active)
-            {
-                kept.add(record.first_at, message.delivery_count);
-            }
-        }
-        let is_current = self.is_still_failing(now, latest);
-        let (pattern, failing) = match evidence.outage_since() {
-            Some(since) if is_current => {
-                let since = all.since.and(Some(since));
-                (FailurePattern::Outage, Failing { since, ..all })
-            }
-            _ if is_current && kept.messages > 0 => (FailurePattern::Unwitnessed, kept),
-            _ => (FailurePattern::Counted, all),
-        };
+        let latest = state.latest.as_ref()?;
+        let failed = || histories.failed().filter(|it| self.is_alive(it.0));
+        let first_at = failed().map(|(_, at)| at).min()?;
+        let counts = failed().filter_map(|(place, _)| Some(self.table.get(place)?.delivery_count));
+        let over_at = latest.at + Millis(latest.held.0.saturating_mul(2)) + OVER_AFTER;
+        let is_outage = latest.count >= OUTAGE_FAILURES
+            && latest.since < latest.at
+            && (now <= over_at || !self.has_unacked());
+        let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_due());
+        let next_attempt = state.waits.until().into_iter().chain(delayed).min();
         Some(FailureReport {
-            pattern,
-            since: failing.since?,
-            messages: failing.messages,
-            waiting: self.amounts.delayed.messages - self.scheduled_count(),
+            outage_failures: if is_outage { latest.count } else { 0 },
+            since: if is_outage { latest.since } else { first_at },
+            latest_at: latest.at,
+            messages: failed().count() as u64,
+            waiting: self.amounts.delayed.messages - self.scheduled_count() + self.waiting_count(),
+            suspects: self.suspects().count() as u64,
             cause: latest.cause,
             reason: latest.reason.clone(),
-            next_attempt: self.next_attempt().map(|at| at.max(now)),
-            highest_count: failing.highest_count,
+            next_attempt: (next_attempt.filter(|_| self.has_consumers())).map(|at| at.max(now)),
+            highest_count: counts.max()?,
         })
     }
 
-    fn is_still_failing(&self, now: Timestamp, latest: &LatestFailure) -> bool {
-        let expected = Millis(latest.held.0.saturating_mul(2));
-        !self.has_unacked() || now <= latest.at + expected + PROMISING_AFTER
-    }
-
-    fn next_attempt(&self) -> Option<Timestamp> {
-        let state = self.failures.as_ref().filter(|_| self.has_consumers())?;
-        let step = state.pace.next_step();
-        let step = step.filter(|_| state.pace.allowed() == Some(0));
-        let step = step.and_then(|at| state.backoffs.real_time(at));
-        if step.is_some() && self.next_position().is_some() {
-            return step;
-        }
-        let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_due());
-        let due = state.backoffs.next_turn(false).into_iter().chain(delayed);
-        due.min().map(|due| due.max(step.unwrap_or(due)))
-    }
-}
-
-/// Totals over failing messages.
-#[derive(Clone, Copy, Default)]
-struct Failing {
-    messages: u64,
-    since: Option<Timestamp>,
-    highest_count: u32,
-}
-
-impl Failing {
-    fn add(&mut self, first_at: Timestamp, delivery_count: u32) {
-        self.messages += 1;
-        self.since = Some(self.since.map_or(first_at, |since| since.min(first_at)));
-        self.highest_count = self.highest_count.max(delivery_count);
+    /// Describes the last requeue of a message, unless a restart or a change of leader has followed.
+    pub fn message_failure(&self, id: EntryId) -> Option<MessageFailure> {
+        let place = self.table.look_up(id)?;
+        let history = self.histories.as_ref()?.get(place)?;
+        let waits = self.failures.as_ref().map(|state| &state.waits);
+        Some(MessageFailure {
+            outcome: history.attempts.last()?.outcome,
+            reason: history.reason.clone(),
+            waits_until: (waits.filter(|waits| waits.contains(place))).and_then(|it| it.until()),
+        })
     }
 }

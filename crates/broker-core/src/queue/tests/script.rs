@@ -146,6 +146,11 @@ impl ScriptRunner {
                         .restore_attributes(self.ids[*name], &attributes, self.now);
                 }
             }
+            "same-connection" => {
+                for name in rest {
+                    self.queue.set_connection(self.consumers[*name].0, u64::MAX);
+                }
+            }
             "block" => {
                 let channel = self.channel(rest[0]);
                 self.queue.mark_blocked(self.now, channel);
@@ -267,8 +272,6 @@ impl ScriptRunner {
         self.settings = QueueSettings::of_kind(kind, &QuorumDefaults::default());
         // Scripts turn it on with `default-queue`, because it makes every dead letter a pending one.
         self.settings.default_dead_letter_queue = false;
-        // Likewise with `isolate`, because it makes a message wait for a random time.
-        self.settings.isolate_poison_messages = false;
         self.configure(&words[1..]);
         self.queue = QueueMachine::new(kind, &self.settings, self.now);
     }
@@ -293,8 +296,12 @@ impl ScriptRunner {
                 "max-consumers" => s.max_consumers = limit(value),
                 "max-prefetch" => s.max_prefetch = limit(value).map(|limit| limit as u16),
                 "paused" => s.paused = value != "no",
-                "delivery-limit" => s.delivery_limit = limit(value).map(|limit| limit as u32),
+                "delivery-limit" => {
+                    s.delivery_limit = limit(value).map(|limit| limit as u32);
+                    s.ignores_nacks &= s.delivery_limit.is_none();
+                }
                 "counts" => {
+                    s.ignores_nacks = false;
                     s.delivery_limit_counts = DeliveryLimitCounts::parse(value).expect(value);
                 }
                 "timeout" => s.consumer_timeout_ms = limit(value),

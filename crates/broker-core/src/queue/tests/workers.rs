@@ -39,8 +39,6 @@ pub(super) struct Worker {
     /// How many jobs it collects, for at most `BATCH_MS`, before it runs them as one.
     pub(super) batch: usize,
     pub(super) restart_ms: u64,
-    /// Whether every job fails.
-    pub(super) is_broken: bool,
 }
 
 const BATCH_MS: u64 = 2_000;
@@ -54,7 +52,6 @@ pub(super) const SERIAL: Worker = Worker {
     fault_ms: 2,
     batch: 1,
     restart_ms: 300,
-    is_broken: false,
 };
 
 struct Task {
@@ -95,13 +92,35 @@ pub(super) struct Run {
     seed: u64,
 }
 
+/// Runs `check` for each case with a seed of its own, and reports all that fail.
+/// `SLUICEMQ_TEST_SEED` selects other seeds.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only the test reads the environment"
+)]
+pub(super) fn for_each<T: std::fmt::Debug>(
+    cases: impl IntoIterator<Item = T>,
+    check: impl Fn(&T, u64),
+) {
+    let first = std::env::var("SLUICEMQ_TEST_SEED").map_or(0, |it| it.parse().expect("a number"));
+    let mut failed = Vec::new();
+    for (case, seed) in cases.into_iter().zip(first..) {
+        let run = std::panic::AssertUnwindSafe(|| check(&case, seed));
+        if let Err(panic) = std::panic::catch_unwind(run) {
+            let cause = panic.downcast_ref::<String>();
+            failed.push(format!("seed {seed}: {cause:?} in {case:?}"));
+        }
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+}
+
 /// Returns the settings of a quorum queue without arguments, or with a limit.
 pub(super) fn settings(limit: Option<u32>) -> QueueSettings {
     let defaults = QueueSettings::of_kind(QueueKind::Quorum, &Default::default());
     QueueSettings {
         delivery_limit: limit.or(defaults.delivery_limit),
-        is_delivery_limit_set: limit.is_some(),
-        consumer_timeout_ms: Some(120_000),
+        ignores_nacks: limit.is_none(),
+        consumer_timeout_ms: Some(600_000),
         dead_letter_exchange: Some(crate::ExchangeName::new("failed")),
         default_dead_letter_queue: false,
         ..defaults
@@ -109,7 +128,7 @@ pub(super) fn settings(limit: Option<u32>) -> QueueSettings {
 }
 
 impl Run {
-    /// The seed varies the ids, from which the queue takes its random waits, and the jobs' times.
+    /// The seed varies the jobs' times, and how a closing worker's frames arrive.
     pub(super) fn new(settings: &QueueSettings, workers: &[Worker], seed: u64) -> Self {
         let process = |worker: &Worker| Process {
             worker: *worker,
@@ -228,6 +247,7 @@ impl Run {
         if process.starts_at.take_if(|at| *at <= self.now).is_none() {
             return;
         }
+        let connection = self.last_channel + 1;
         for _ in 0..process.worker.consumers {
             self.last_channel += 1;
             let id = self.last_channel;
@@ -235,6 +255,7 @@ impl Run {
             consumer.prefetch = process.worker.prefetch;
             let added = self.queue.add_consumer(self.now, consumer, &mut self.out);
             added.expect("room for a consumer");
+            self.queue.set_connection(ConsumerId(id), connection);
             process.channels.push(Channel {
                 id,
                 waiting: VecDeque::new(),
@@ -256,9 +277,7 @@ impl Run {
             {
                 let taken = channel.waiting.len().min(worker.batch);
                 let jobs = Vec::from_iter(channel.waiting.drain(..taken).map(|(id, _)| id));
-                let fails = worker.is_broken
-                    || self.is_outage
-                    || jobs.iter().any(|id| (self.is_bad)(id.0 - first_id));
+                let fails = self.is_outage || jobs.iter().any(|id| (self.is_bad)(id.0 - first_id));
                 let jitter = crate::queue::rules::splitmix64(first.0) % (worker.job_ms / 4 + 1);
                 let ends_at = match (fails, worker.fault) {
                     (false, _) => now + Millis(worker.job_ms + jitter),

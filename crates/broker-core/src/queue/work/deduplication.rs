@@ -118,7 +118,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let mut amount = Amount::default();
         for place in places {
             if let Some(message) = self.table.get(*place)
-                && (message.state != State::Delayed || self.is_in_backoff(*place))
+                && message.state != State::Delayed
             {
                 amount.add(message.bytes);
             }

@@ -14,10 +14,14 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// Returns the position of the next message to deliver.
     #[inline]
     pub(in crate::queue) fn next_position(&self) -> Option<TablePosition> {
-        match self.groups() {
-            None => self.ready.head().map(|head| head.position),
-            Some(groups) => groups.next(),
+        let next = match self.groups() {
+            None => self.ready.head()?.position,
+            Some(groups) => groups.next()?,
+        };
+        if self.are_suspects_isolated() {
+            return self.next_beside_suspects(next);
         }
+        Some(next)
     }
 
     /// Returns how many deliveries the rate and `max-unacked` allow now.
@@ -30,13 +34,17 @@ impl<C: ContentHandle> QueueMachine<C> {
             .bucket
             .as_ref()
             .map_or(u64::MAX, |bucket| bucket.tokens());
-        let limit = work
-            .settings
-            .as_ref()
-            .and_then(|settings| settings.max_unacked);
-        limit.map_or(tokens, |limit| {
-            tokens.min(limit.saturating_sub(self.amounts.unacked.messages + work.superseded.len()))
-        })
+        tokens.min(self.unacked_room())
+    }
+
+    /// Returns how many deliveries `max-unacked` allows now.
+    #[inline]
+    pub(in crate::queue) fn unacked_room(&self) -> u64 {
+        let room = self.work.as_ref().and_then(|work| {
+            let limit = work.settings.as_ref()?.max_unacked?;
+            Some(limit.saturating_sub(self.amounts.unacked.messages + work.superseded.len()))
+        });
+        room.unwrap_or(u64::MAX)
     }
 
     /// Returns whether messages are ready, but groups, the rate or `max-unacked` hold all of them back.

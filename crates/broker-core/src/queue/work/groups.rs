@@ -422,6 +422,34 @@ impl Groups {
         self.oldest_ready(self.turns.last()?.1)
     }
 
+    /// Returns the messages that the groups offer, in the order of their turns.
+    pub(in crate::queue) fn offers(&self) -> impl Iterator<Item = TablePosition> {
+        self.in_turn().filter_map(|slot| self.oldest_ready(slot))
+    }
+
+    fn in_turn(&self) -> impl Iterator<Item = GroupSlot> {
+        self.turns.iter().rev().flat_map(move |(_, first)| {
+            let behind = move |slot: &GroupSlot| {
+                Some(self.slab[*slot as usize].behind).filter(|next| next != first)
+            };
+            iter::successors(Some(*first), behind)
+        })
+    }
+
+    /// Returns the number of groups that offer a message.
+    pub(in crate::queue) fn offering(&self) -> u64 {
+        self.offering
+    }
+
+    /// Returns how many messages one group can deliver before any is settled.
+    pub(in crate::queue) fn deliverable_in(&self, slot: GroupSlot) -> u64 {
+        self.slab.get(slot as usize).map_or(0, |group| {
+            let limit = self.max_in_progress.filter(|_| group.has_limits(slot));
+            let room = limit.map_or(u32::MAX, |limit| limit.saturating_sub(group.in_progress));
+            u64::from(group.ready.min(room))
+        })
+    }
+
     /// Returns up to `count` ready messages of the groups that offer one, in the order in which they
     /// are delivered if no group reaches its limit and none changes its level.
     pub(in crate::queue) fn upcoming(&self, count: usize) -> Vec<TablePosition> {
@@ -435,14 +463,8 @@ impl Groups {
         count: usize,
         busy: impl Iterator<Item = GroupSlot>,
     ) -> Vec<TablePosition> {
-        let rings = self.turns.iter().rev().flat_map(|(_, first)| {
-            let behind = move |slot: &GroupSlot| {
-                Some(self.slab[*slot as usize].behind).filter(|next| next != first)
-            };
-            iter::successors(Some(*first), behind)
-        });
         let blocked = busy.filter(|slot| self.slab[*slot as usize].is_blocked);
-        let slots = rings.chain(blocked).take(count);
+        let slots = self.in_turn().chain(blocked).take(count);
         let mut groups = Vec::from_iter(slots.map(|slot| self.ready_of(slot)));
         let mut places = Vec::new();
         while places.len() < count && !groups.is_empty() {

@@ -200,7 +200,7 @@ impl Queue {
             // `basic.get` that is retried until the head is free might never succeed.
             return intent_group;
         }
-        self.awaited_group(&state, state.machine.next_for_get())
+        self.awaited_group(&state, state.machine.next_ready())
     }
 
     /// Handles committed records, and dispatches the messages that waited for them.

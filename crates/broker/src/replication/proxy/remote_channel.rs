@@ -5,6 +5,7 @@
 //! channel's own node assigns.
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 
@@ -16,6 +17,7 @@ use broker_core::{UserName, VhostName};
 use cluster::NodeId;
 use dashmap::DashMap;
 use rand::seq::SliceRandom;
+use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 
 use super::Proxy;
@@ -24,7 +26,7 @@ use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::{ConnectionState, REMOTE_MECHANISM, SessionOptions};
 use crate::client::flow::FlowControl;
 use crate::client::outbox::{OUTBOX_HIGH_WATER, Outbox, Outgoing};
-use crate::engine::Engine;
+use crate::engine::{Engine, node_of_id};
 use crate::queue::{Deferred, Queue};
 use crate::replication::local_node::LocalNode;
 use crate::replication::protocol::Wire;
@@ -269,6 +271,12 @@ pub(in crate::replication) fn resume_remote_channel_consumer(
         state
             .machine
             .pause(consumer, remote_channel.connection.outbox_pause());
+        // A node names a channel's client before its first resume, but sends no id of the connection.
+        if let Some(client) = remote_channel.remote_client.get() {
+            let name = (node_of_id(remote_channel.id.0), &client.0);
+            let connection = FxBuildHasher.hash_one(name);
+            state.machine.set_connection(consumer, connection);
+        }
         Some(remote_channel.clone())
     });
     engine.resume(queue, consumer, why);

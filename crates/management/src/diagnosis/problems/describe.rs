@@ -10,8 +10,7 @@ use management_api::{Problem, ProblemObject, encoded};
 
 use crate::base::time::{date_of, iso8601, to_wall_ms};
 use crate::diagnosis::bottleneck::{
-    OVERDUE_STEP, POISON_LOOP_NEXT_STEP, STUCK_NEXT_STEP, describe_overdue, describe_stuck,
-    disk_limit_step,
+    OVERDUE_STEP, STUCK_NEXT_STEP, describe_overdue, describe_stuck, disk_limit_step,
 };
 use crate::diagnosis::holding::HOLDING_STEP;
 use crate::diagnosis::{failures, saturation};
@@ -463,7 +462,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition, is_monitor: b
         QueueCondition::DeliveriesFailing { report, now_ms } => (
             format!("{subject} has deliveries that keep failing"),
             failures::describe(report, record.settings.delivery_limit, *now_ms),
-            failures::next_step(report.pattern).to_owned(),
+            failures::FAILING_NEXT_STEP.to_owned(),
             "sluicectl queue why",
         ),
         QueueCondition::MaxWaitExceeded { age_ms, limit_ms } => (
@@ -487,7 +486,7 @@ fn queue_problem(record: &QueueRecord, condition: &QueueCondition, is_monitor: b
                     None => "a basic.get".to_owned(),
                 }
             ),
-            POISON_LOOP_NEXT_STEP.to_owned(),
+            failures::FAILING_NEXT_STEP.to_owned(),
             "sluicectl peek",
         ),
         QueueCondition::DeadLettersWaiting { messages } => (

@@ -10,7 +10,7 @@ use broker::admin::{
 use broker_core::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
 use broker_core::flow::CapacityLimits;
 use broker_core::metadata::{QueueId, QueueRecord};
-use broker_core::queue::{ConsumerState, FailurePattern, QueueCounts};
+use broker_core::queue::{ConsumerState, QueueCounts};
 use broker_core::settings::QueueKind;
 use broker_core::{QueueName, VhostName};
 
@@ -270,7 +270,7 @@ fn check_growth(
     }
 }
 
-/// Reports the failures that no delivery limit will end, unless an operator has paused the queue.
+/// Reports a queue in which no delivery succeeds, unless an operator has paused the queue.
 fn check_failures(check: &mut Check<'_>, record: &Arc<QueueRecord>) {
     let report = check.api.broker().failure_report(record.id);
     let Some(report) = report.filter(|_| !record.paused) else {
@@ -278,7 +278,9 @@ fn check_failures(check: &mut Check<'_>, record: &Arc<QueueRecord>) {
     };
     check.cursor.revisit(record.id);
     let (since_ms, now_ms) = (report.since.0, check.now_ms);
-    if report.pattern != FailurePattern::Counted && check.elapsed_ms(since_ms) >= FAILING_MS {
+    // The closes of a deploy are failures too, but they neither go on nor leave messages waiting.
+    let goes_on = report.waiting > 0 || report.latest_at.since(report.since).0 >= FAILING_MS;
+    if report.is_outage() && goes_on && check.elapsed_ms(since_ms) >= FAILING_MS {
         let report = Box::new(report);
         let failing = QueueCondition::DeliveriesFailing { report, now_ms };
         add(check, record, failing, since_ms);
@@ -443,7 +445,8 @@ pub(crate) fn dead_letter_queues(api: &crate::state::Api, queue: QueueId) -> Opt
     Some(Vec::from_iter(names).join(" and "))
 }
 
-/// Reports the recent poison loops whose message is still in its queue.
+/// Reports the recent poison loops whose message is still in its queue. A queue in which nothing
+/// succeeds has `check_failures` instead.
 fn check_poison_loops(check: &mut Check<'_>) {
     let broker = check.api.broker();
     let mut reported = HashSet::new();
@@ -468,7 +471,8 @@ fn check_poison_loops(check: &mut Check<'_>) {
         let counts = broker.queue_counts(record.id).unwrap_or_default();
         let may_continue = consumer.is_none() || counts.consumers > 0;
         let is_current = remains && may_continue && broker.leads_queue(record.id);
-        if is_current && reported.insert(record.id) {
+        let is_outage = || (broker.failure_report(record.id)).is_some_and(|it| it.is_outage());
+        if is_current && reported.insert(record.id) && !is_outage() {
             let condition = QueueCondition::PoisonLoop {
                 consumer,
                 client,

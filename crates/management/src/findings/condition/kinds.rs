@@ -95,7 +95,7 @@ kinds! {
     ConsumerStuck = "consumer-stuck", ByFigures, Users: Queue(_, Q::ConsumerStuck { .. }),
     UnackedWithoutConsumer = "unacked-without-consumer", Warning, Users: Queue(_, Q::UnackedWithoutConsumer { .. }),
     DeadLettersHeld = "dead-letters-held", Critical, Users: Queue(_, Q::DeadLettersHeld { .. }),
-    DeliveriesFailing = "deliveries-failing", ByFigures, Users: Queue(_, Q::DeliveriesFailing { .. }),
+    DeliveriesFailing = "deliveries-failing", Critical, Users: Queue(_, Q::DeliveriesFailing { .. }),
     PoisonLoop = "poison-loop", Critical, Users: Queue(_, Q::PoisonLoop { .. }),
     DeliveryLimitExceeded = "delivery-limit-exceeded", Warning, Users: Queue(_, Q::DeliveryLimitExceeded { .. }),
     MessagesDropped = "messages-dropped", ByFigures, Users: Drops(_),
