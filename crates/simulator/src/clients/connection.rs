@@ -17,7 +17,7 @@ use super::{Role, Workload};
 use crate::environment::network::address_of;
 use crate::environment::scheduler::{current_node, now};
 use crate::environment::shared::Shared;
-use crate::history::{self, Check, ConnectionId, Event, Incarnation, MessageId, Step};
+use crate::history::{self, ConnectionId, Event, Incarnation, MessageId, Step};
 use crate::node::{has_stopped_waiting, is_stopping};
 use crate::pipeline::{DELAY, Entrance, STAGES_MAX, Setting, Site};
 use crate::queues::VHOST;

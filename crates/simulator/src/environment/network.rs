@@ -133,7 +133,7 @@ impl State {
             (a, b, LinkFault::Delay(delay)) if (a, b) == (from, to) => Some(delay),
             _ => None,
         });
-        self.latency.mul_f64(rand::random_range(0.5..1.5)) + delays.sum()
+        self.latency.mul_f64(rand::random_range(0.5..1.5)) + delays.sum::<Duration>()
     }
 
     fn starts_hold(&self, from: u64, to: u64, bytes: &[u8]) -> bool {

@@ -162,7 +162,7 @@ impl Timeline {
 
     /// Returns for how much of this time some node's writes have waited for its flushes.
     pub(in crate::checks) fn full_journal_time(&self, time: Range<Duration>) -> Duration {
-        let looks = self.full_journals.iter().filter(|at| time.contains(at));
+        let looks = self.full_journals.iter().filter(|at| time.contains(*at));
         let periods =
             BTreeSet::from_iter(looks.map(|at| at.as_nanos() / LEADER_POLL_INTERVAL.as_nanos()));
         LEADER_POLL_INTERVAL * periods.len() as u32
