@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::additive_policies::{queue, with_queue};
 use super::queue_arguments::declaration;
-use crate::metadata::{Metadata, MetadataChange};
+use crate::metadata::MetadataChange;
 use crate::refusal::Refusal;
 use crate::value_checks::check_change;
 

@@ -6,7 +6,6 @@ use serde_json::json;
 use super::additive_policies::{queue, with_queue};
 use super::check;
 use super::queue_arguments::declaration;
-use crate::metadata::Metadata;
 use crate::refusal::Refusal;
 use crate::settings::INITIAL_OFFSET_MAX;
 use crate::value_checks::check_change;
