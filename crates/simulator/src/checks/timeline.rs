@@ -3,6 +3,7 @@
 mod faults;
 mod queue_log;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -11,11 +12,13 @@ use broker_core::queue::RemovalCounts;
 
 pub(super) use self::queue_log::{ClientRequest, GivenUp, MessageCopy, Observation, QueueLog};
 use super::classic_home::{ClassicHome, is_left_out};
+use crate::excuse::Excuse;
 use crate::history::{
     ConnectionId, Event, LEADER_POLL_INTERVAL, MessageId, NOTICE_TIME, Place, Record, Step,
 };
 use crate::pipeline::Action;
 use crate::queues::{Counting, Queue};
+use crate::role::Role;
 
 /// The time of something that never happened.
 pub(super) const NEVER: Duration = Duration::MAX;
@@ -35,9 +38,7 @@ pub(super) struct Entry {
 
 pub(super) struct Connection {
     pub(super) node: u64,
-    /// Whether it uses `basic.get`.
-    pub(super) is_poller: bool,
-    role: String,
+    role: Role,
     pub(super) opened: Duration,
     /// When it was told to close, because its node is stopped or drained.
     pub(super) closed_by_operator: Duration,
@@ -65,7 +66,12 @@ impl Connection {
     }
 
     pub(super) fn is_prober(&self) -> bool {
-        self.role.starts_with("probes")
+        self.role == Role::Prober
+    }
+
+    /// Returns whether it uses `basic.get`.
+    pub(super) fn is_poller(&self) -> bool {
+        matches!(self.role, Role::Poller(_))
     }
 }
 
@@ -159,6 +165,8 @@ pub(super) struct Timeline {
     handovers: Vec<Period>,
     /// For each key, whether it is bound from each time on. `None` means that this is uncertain.
     bindings: BTreeMap<u64, Vec<(Duration, Option<bool>)>>,
+    /// How often each excuse has applied.
+    applied: RefCell<BTreeMap<Excuse, u64>>,
 }
 
 impl Timeline {
@@ -166,15 +174,35 @@ impl Timeline {
         let homes = [Queue::Classic, Queue::Converted].map(|queue| ClassicHome::of(records, queue));
         let mut timeline = Self {
             group_size,
-            lost_with_home: homes.into_iter().flat_map(|home| home.lost).collect(),
             ..Self::default()
         };
+        for (message, excuse) in homes.into_iter().flat_map(|home| home.lost) {
+            if timeline.lost_with_home.insert(message) {
+                timeline.count(excuse);
+            }
+        }
         for record in records {
             if !is_left_out(&record.event, &timeline.lost_with_home) {
                 timeline.add(record.at, &record.event);
             }
         }
         timeline
+    }
+
+    /// Returns `applies`, and counts the excuse if it does. Ask only about something that breaks a rule otherwise.
+    pub(super) fn excuses(&self, excuse: Excuse, applies: bool) -> bool {
+        if applies {
+            self.count(excuse);
+        }
+        applies
+    }
+
+    pub(super) fn count(&self, excuse: Excuse) {
+        *self.applied.borrow_mut().entry(excuse).or_default() += 1;
+    }
+
+    pub(super) fn into_excuses(self) -> BTreeMap<Excuse, u64> {
+        self.applied.into_inner()
     }
 
     fn add(&mut self, at: Duration, event: &Event) {
@@ -186,12 +214,11 @@ impl Timeline {
             Event::Connected {
                 connection,
                 node,
-                ref role,
+                role,
             } => {
                 let own = Connection {
                     node,
-                    is_poller: role.starts_with("poller"),
-                    role: role.clone(),
+                    role,
                     opened: at,
                     closed_by_operator: NEVER,
                     failed: NEVER,
@@ -387,6 +414,8 @@ impl Timeline {
             | Event::Forgotten(_)
             | Event::Overloaded
             | Event::UnreadableTail(_)
+            | Event::InDamagedFile(..)
+            | Event::Excused(_)
             | Event::Violated(..) => {}
         }
     }
@@ -407,7 +436,7 @@ impl Timeline {
     /// Returns how many consumers of the queue its leader may know at some point of this time. It
     /// knows one that a fault has hit until its node has recovered, and has had the time to report.
     pub(super) fn possible_consumers(&self, queue: Queue, time: Range<Duration>) -> usize {
-        let role = format!("consumer of {}", queue.name());
+        let role = Role::Consumer(queue);
         let consumers = self.connections.values().filter(|own| own.role == role);
         let is_known = |own: &&Connection| {
             let ended = own.ended();
@@ -446,10 +475,9 @@ impl Timeline {
     /// Returns whether a delivery from the queue may count although no client has seen it. That
     /// takes a consumer that begins to close by itself in this time, or a `basic.get` that fails.
     pub(super) fn may_miss_delivery(&self, queue: Queue, time: Range<Duration>) -> bool {
-        let of_queue = format!(" of {}", queue.name());
         self.connections.values().any(|own| {
             let closes_by_itself = own.closed_by_operator == NEVER && time.contains(&own.closing);
-            own.role.ends_with(&of_queue) && (own.is_poller || closes_by_itself)
+            own.role.takes_from(queue) && (own.is_poller() || closes_by_itself)
         })
     }
 
@@ -478,13 +506,13 @@ impl Timeline {
     }
 
     /// Returns whether a node may have started in this time without knowing how long it was stopped. That
-    /// takes a wrong clock on a standalone node, or on several nodes (`docs/guarantees.md`).
-    pub(super) fn may_start_with_wrong_time(&self, time: Range<Duration>) -> bool {
+    /// takes a wrong clock on a standalone node, or on several nodes.
+    pub(super) fn excuses_wrong_time(&self, time: Range<Duration>) -> bool {
         let mut faults = self
             .disturbances
             .iter()
             .filter(|fault| fault.overlaps(&time));
-        faults.any(|fault| {
+        let applies = faults.any(|fault| {
             let jumps = self
                 .clock_jumps
                 .iter()
@@ -492,7 +520,8 @@ impl Timeline {
             let jumps = Vec::from_iter(jumps);
             matches!(jumps[..], [(_, true)] | [_, _, ..])
                 && self.exits.iter().any(|(at, _)| fault.time.contains(at))
-        })
+        });
+        self.excuses(Excuse::WrongClockAtStart, applies)
     }
 
     /// Returns whether a key was bound, or `None` unless that is certain for all of this time.
@@ -513,16 +542,20 @@ impl Timeline {
         dispatches.filter(|seen| seen.at < entry.at).count()
     }
 
-    /// Returns how many deliveries of a message may have begun before this time, or `None` if no queue has
-    /// reported it. Plain counting would count them all.
-    pub(super) fn possible_deliveries(&self, message: MessageId, at: Duration) -> Option<usize> {
+    /// Returns whether this many deliveries of a message can have begun before this time, or `None` if no queue has
+    /// reported it.
+    pub(super) fn was_delivered(
+        &self,
+        message: MessageId,
+        times: usize,
+        at: Duration,
+    ) -> Option<bool> {
         // A dead letter keeps the count of its earlier queues.
         let copies = self.queues.copies_of(message);
         let dispatches = copies.iter().flat_map(MessageCopy::dispatches);
-        // A redelivery is recorded before it is sent, and counts if a crash comes in between
-        // (`docs/reference/quorum-queues.md`).
+        let sent = dispatches.filter(|seen| seen.at < at).count();
         let unsent = self.faults_during(copies.first()?.arrived..at);
-        Some(dispatches.filter(|seen| seen.at < at).count() + unsent)
+        Some(sent >= times || self.excuses(Excuse::UnsentDelivery, sent + unsent >= times))
     }
 
     /// Returns what the clients did with a message.
@@ -549,13 +582,13 @@ impl Timeline {
 
     /// Returns whether a client of the queue ended at about this time, so that a message that was
     /// sent to it may not have arrived.
-    pub(super) fn has_ending_consumer(&self, queue: Queue, at: Duration) -> bool {
-        let of_queue = format!(" of {}", queue.name());
-        self.connections.values().any(|client| {
-            client.role.ends_with(&of_queue)
+    pub(super) fn excuses_ended_receiver(&self, queue: Queue, at: Duration) -> bool {
+        let applies = self.connections.values().any(|client| {
+            client.role.takes_from(queue)
                 && client.opened < at
                 && client.ended() <= self.notice_deadline(at)
                 && at <= self.notice_deadline(client.ended())
-        })
+        });
+        self.excuses(Excuse::EndedReceiver, applies)
     }
 }
