@@ -21,7 +21,7 @@ use broker_core::Refusal;
 
 use self::contents::{compare_members, compare_streams, is_pipeline_empty, lagging_messages};
 use self::health::{
-    has_new_message, has_no_open_conversion, has_safe_defaults, health, is_source_read,
+    has_new_message, has_no_open_conversion, has_release_flag, health, is_source_read,
 };
 use crate::checks::{Setup, has_pending_plain, pending_from_deleted};
 use crate::clients::{self, Role};
@@ -74,7 +74,7 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
     let plan = Arc::clone(&cluster.plan);
     let mut status = set_up(cluster)?;
     if plan.changes_ttl || plan.failing().is_some() {
-        wait_for(cluster, has_safe_defaults)?;
+        wait_for(cluster, has_release_flag)?;
     }
     for role in clients::roles(&plan) {
         cluster.add_client(role);

@@ -29,9 +29,6 @@ const PERIODIC: &[&str] = &[
 /// These only carry another kind.
 const ENVELOPES: &[&str] = &["Message", "SessionMessage", "Call", "TimedCall", "Reply"];
 
-/// Only a node of release 0.5.0 sends these, and no simulated node runs that.
-const OF_PREVIOUS_RELEASE: &[&str] = &["ClockReport"];
-
 /// An operation with more messages than this, such as a failover, is aimed at once for each kind.
 const MESSAGES_MAX: usize = 12;
 
@@ -103,8 +100,7 @@ impl Enumeration {
     pub(crate) fn missing_kinds(&self) -> Vec<String> {
         let all = InspectedFrame::kinds()
             .chain(broker::peer_message_kinds().into_iter().map(str::to_owned));
-        let unsent = [ENVELOPES, OF_PREVIOUS_RELEASE].concat();
-        all.filter(|kind| !self.kinds.contains(kind) && !unsent.contains(&kind.as_str()))
+        all.filter(|kind| !self.kinds.contains(kind) && !ENVELOPES.contains(&kind.as_str()))
             .collect()
     }
 }

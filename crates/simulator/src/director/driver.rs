@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use broker::NODES_MAX;
 
-use super::health::{has_safe_defaults, health};
+use super::health::{has_release_flag, health};
 use super::{Unmet, declare, drain_queues, not_live, open_routes, wait_for};
 use crate::clients::Role;
 use crate::clients::scripted::{self, PendingActs};
@@ -56,7 +56,7 @@ impl<'a> Driver<'a> {
         let status = move_leaderships(cluster)?;
         declare(cluster, LEADER)?;
         if cluster.plan.failing().is_some() || cluster.plan.queues.contains(&Queue::Converted) {
-            wait_for(cluster, has_safe_defaults)?;
+            wait_for(cluster, has_release_flag)?;
         }
         if cluster.plan.has_stale_directory() {
             for node in &mut cluster.nodes {

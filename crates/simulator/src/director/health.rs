@@ -104,11 +104,10 @@ pub(super) fn health(cluster: &Cluster) -> Result<Status, Unmet> {
     }
 }
 
-/// Succeeds once all nodes have this release's flag. Only then do they log the TTL with their messages, and
-/// isolate poison messages by default.
-pub(super) fn has_safe_defaults(cluster: &Cluster) -> Result<(), Unmet> {
+/// Succeeds once all nodes have this release's flag.
+pub(super) fn has_release_flag(cluster: &Cluster) -> Result<(), Unmet> {
     let has_flag: fn(&Broker, &Plan) -> bool =
-        |broker, _| broker.metadata().has_feature(Feature::SafeDefaults);
+        |broker, _| broker.metadata().has_feature(Feature::ExactRules);
     let flags = cluster.query(has_flag).map_err(not_live)?;
     let is_on = !flags.contains(&false);
     is_on.ok_or_else(|| not_live("a node lacks the flag of this release".to_owned()))
