@@ -308,7 +308,7 @@ impl Broker {
         }
     }
 
-    /// Waits until the cluster has the rules of release 0.5.0. It lacks them if it is new, or has not
+    /// Waits until the cluster has the rules of release 0.6.0. It lacks them if it is new, or has not
     /// finished an upgrade to that release.
     async fn reach_floor(&self, startup: &Startup) {
         let Some(replication) = &self.node.replication else {

@@ -62,7 +62,6 @@ impl ExternalCaller {
 
     /// Returns the user for a session that lasts for one request.
     pub(super) fn session_user(&self, backend: &str, tags: &[Box<str>]) -> ExternalUser {
-        // A node of release 0.5.0 forwards a caller without its back end.
         let known = BACKENDS.into_iter().find(|name| *name == backend);
         ExternalUser {
             backend: known.unwrap_or_default(),
