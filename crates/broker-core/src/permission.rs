@@ -4,6 +4,7 @@
 //! `Metadata::permission_version` changes, so a channel can cache it. Permissions are checked
 //! before existence, so a user without them gets the same refusal whether or not the object exists.
 
+mod dead_letters;
 mod granted;
 mod queue_settings;
 
@@ -248,14 +249,15 @@ impl Metadata {
     /// Checks that a user may perform an operation in a vhost.
     ///
     /// # Errors
-    /// `AccessRefused`, which names the first missing permission, and `TopicAccessRefused`.
+    /// `AccessRefused`, which names the first missing permission, `DeadLettersRestricted` and `TopicAccessRefused`.
     pub fn check_access(
         &self,
         user: &UserName,
         vhost: &VhostName,
         operation: &Operation<'_>,
     ) -> Result<()> {
-        Self::check_access_by(user, vhost, operation, |need| {
+        let reads_every_queue = || self.reads_every_queue(user, vhost);
+        Self::check_access_by(user, vhost, operation, reads_every_queue, |need| {
             self.has_permission(user, vhost, need)
         })?;
         operation
@@ -269,6 +271,7 @@ impl Metadata {
         user: &UserName,
         vhost: &VhostName,
         operation: &Operation<'_>,
+        reads_every_queue: impl Fn() -> bool,
         has: impl Fn(RequiredPermission<'_>) -> bool,
     ) -> Result<()> {
         for need in operation.required_permissions() {
@@ -282,6 +285,10 @@ impl Metadata {
                     },
                     user: user.clone(),
                 });
+            }
+            if need.covers_every_queue() && !reads_every_queue() {
+                let (vhost, user) = (vhost.clone(), user.clone());
+                return Err(Refusal::DeadLettersRestricted { vhost, user });
             }
         }
         Ok(())

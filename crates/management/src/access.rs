@@ -81,10 +81,7 @@ impl Caller {
     /// Returns the caller for a user that has logged in.
     pub(crate) fn of(api: &Api, user: &AuthenticatedUser) -> Self {
         let name = UserName::new(user.name.as_str());
-        let external = (!user.is_internal()).then(|| {
-            let metadata = api.broker().metadata();
-            ExternalCaller::new(user, metadata.user(&name).map(|stored| stored.tags.clone()))
-        });
+        let external = (!user.is_internal()).then(|| ExternalCaller::new(api.broker(), user));
         Self {
             user: name,
             backend: user.backend.to_owned(),

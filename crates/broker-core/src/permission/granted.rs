@@ -12,7 +12,7 @@ impl Metadata {
     /// Like [`Metadata::check_access`], with the answers of `allows`.
     ///
     /// # Errors
-    /// `AccessRefused`, which names the first missing permission, and `TopicAccessRefused`.
+    /// `AccessRefused`, which names the first missing permission, `DeadLettersRestricted` and `TopicAccessRefused`.
     pub fn check_granted_access(
         &self,
         user: &UserName,
@@ -20,7 +20,10 @@ impl Metadata {
         operation: &Operation<'_>,
         allows: impl Fn(&AccessRequest<'_>) -> bool,
     ) -> Result<()> {
-        Self::check_access_by(user, vhost, operation, |need| allows(&request(vhost, need)))?;
+        let reads_every_queue = || allows(&every_queue(vhost));
+        Self::check_access_by(user, vhost, operation, reads_every_queue, |need| {
+            allows(&request(vhost, need))
+        })?;
         operation.dead_letter_route().map_or(Ok(()), |route| {
             self.check_granted_topic_access(user, vhost, route, Permission::Write, &allows)
         })
@@ -37,6 +40,9 @@ impl Metadata {
         for need in operation.required_permissions() {
             let alternatives = need.alternatives(operation);
             requests.extend(alternatives.map(|need| request(vhost, need).to_static()));
+            if need.covers_every_queue() {
+                requests.push(every_queue(vhost).to_static());
+            }
         }
         if let Some((exchange, key)) = operation.dead_letter_route() {
             let request = self.topic_request(vhost, exchange, key, Permission::Write);
@@ -92,6 +98,12 @@ impl Metadata {
         let vhost = self.vhost(vhost).ok();
         let found = vhost.and_then(|vhost| vhost.exchange(exchange));
         found.is_some_and(|found| found.record().kind == ExchangeKind::Topic)
+    }
+}
+
+fn every_queue(vhost: &VhostName) -> AccessRequest<'_> {
+    AccessRequest::EveryQueue {
+        vhost: vhost.as_str().into(),
     }
 }
 

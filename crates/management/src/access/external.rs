@@ -7,9 +7,9 @@ use std::sync::Arc;
 use auth::backend::oauth2::OAuth2Backend;
 use auth::backend::{HttpBackend, InternalBackend, LdapBackend};
 use auth::{AuthenticatedUser, Permissions};
-use broker::{ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
-use broker_core::VhostName;
+use broker::{Broker, ExternalPermissions, ExternalUser, PermissionSource, RemoteCheck};
 use broker_core::grants::AccessRequest;
+use broker_core::{UserName, VhostName};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -44,11 +44,13 @@ pub(super) struct OwnPermissions {
 }
 
 impl ExternalCaller {
-    pub(super) fn new(user: &AuthenticatedUser, stored_tags: Option<Vec<Box<str>>>) -> Self {
+    pub(super) fn new(broker: &Broker, user: &AuthenticatedUser) -> Self {
+        let name = UserName::new(user.name.as_str());
+        let stored_tags = broker.metadata().user(&name).map(|own| own.tags.clone());
         let source = match user.permissions.clone() {
             Permissions::Internal => None,
             Permissions::Grants(grants) => Some(PermissionSource::Grants(grants)),
-            Permissions::Remote(check) => Some(PermissionSource::Remote(check)),
+            Permissions::Remote(check) => Some(broker.remote_permissions(check)),
         };
         Self {
             expires_at_ms: user.expires_at_ms,
