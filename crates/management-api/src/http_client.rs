@@ -113,7 +113,10 @@ impl Client {
                 "invalid URL '{url}': it must begin with http:// or https://"
             )));
         }
-        let proxy = url.parse().ok().and_then(|url| proxy::from_env(&url));
+        let proxy = match url.parse() {
+            Ok(url) => proxy::choose(&url, |name| std::env::var(name).ok())?,
+            Err(_) => None,
+        };
         let config = Agent::config_builder()
             .proxy(proxy)
             .timeout_global(options.timeout)
@@ -436,6 +439,14 @@ impl Client {
 
     fn unreachable(&self, why: String) -> ClientError {
         let url = self.url.clone();
+        let why = match self.agent.config().proxy() {
+            Some(proxy) => format!(
+                "{why}, through the proxy {}:{}; to connect directly, add the host to no_proxy",
+                proxy.host(),
+                proxy.port()
+            ),
+            None => why,
+        };
         ClientError::Unreachable { url, why }
     }
 }

@@ -94,7 +94,7 @@ fn loopback_requests_bypass_every_proxy() {
     let server = TestServer::start();
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
     let proxy_url = format!("http://{}", proxy.local_addr().expect("an address"));
-    for variable in ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
+    for variable in ["http_proxy", "HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY"] {
         for words in [["list", "queues"], ["health", "ready"]] {
             let mut command = server.command();
             command
@@ -121,11 +121,13 @@ fn a_proxy_is_asked_for_a_tunnel_even_for_plain_http() {
     });
     let mut command = server.command();
     command
-        .env("ALL_PROXY", format!("http://user:p%40ss@{address}"))
-        .env("NO_PROXY", "")
+        .env("http_proxy", format!("http://user:p%40ss@{address}"))
+        .env("no_proxy", "other.invalid")
         .env("SLUICECTL_URL", "http://broker.invalid:15672")
         .args(["list", "queues"]);
-    command.output().expect("the program");
+    let output = command.output().expect("the program");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains(&format!("the proxy {address}")), "{said}");
     // Ends the thread's wait if the program did not connect.
     drop(TcpStream::connect(address));
     let head = asked.join().expect("a request").join("\n");
