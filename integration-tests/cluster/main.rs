@@ -6,6 +6,7 @@ mod accounting;
 mod audit;
 mod backlogs;
 mod backup;
+mod borrowed_access;
 mod catch_up;
 mod classic_queues;
 mod clients;

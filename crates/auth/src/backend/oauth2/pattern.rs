@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use broker_core::permission::has_wildcard_word;
 use percent_encoding::percent_decode_str;
 
 use super::claims::Claims;
@@ -29,22 +30,41 @@ impl Literal {
 
 /// A pattern that matches whole names.
 #[derive(Debug)]
-pub(super) struct Pattern(Vec<Literal>);
+pub(super) struct Pattern {
+    literals: Vec<Literal>,
+    /// Whether a claim in it would be a wildcard in a binding key.
+    has_wildcard_claim: bool,
+}
 
 impl Pattern {
     /// Parses a pattern, and inserts the claims that it names.
     pub(super) fn parse(text: &str, claims: &Claims) -> Result<Self, &'static str> {
-        let mut bytes = text.len();
+        let (mut bytes, mut has_wildcard_claim) = (text.len(), false);
         check_size(bytes)?;
+        let mut on_claim = |value: &str| {
+            has_wildcard_claim |= has_wildcard_word(value);
+            bytes += value.len();
+            check_size(bytes)
+        };
         let literals = text
             .split('*')
-            .map(|text| parse_literal(text, claims, &mut bytes));
-        literals.collect::<Result<_, _>>().map(Self)
+            .map(|text| parse_literal(text, claims, &mut on_claim));
+        let literals = literals.collect::<Result<_, _>>()?;
+        Ok(Self {
+            literals,
+            has_wildcard_claim,
+        })
+    }
+
+    /// Returns whether a value in the pattern would act as a wildcard in a binding key of this vhost.
+    pub(super) fn inserts_wildcard(&self, vhost: &str) -> bool {
+        let names_vhost = self.literals.iter().any(|literal| literal.0.len() > 1);
+        self.has_wildcard_claim || (names_vhost && has_wildcard_word(vhost))
     }
 
     /// Returns whether the pattern matches a name in this vhost.
     pub(super) fn matches(&self, name: &str, vhost: &str) -> bool {
-        let Some((first, others)) = self.0.split_first() else {
+        let Some((first, others)) = self.literals.split_first() else {
             return false;
         };
         let Some(mut rest) = name.strip_prefix(&*first.text(vhost)) else {
@@ -66,7 +86,7 @@ impl Pattern {
     /// Returns the pattern for operators, decoded and with its claims. An asterisk that is not a
     /// wildcard is written `%2A`.
     pub(super) fn describe(&self) -> String {
-        let literals = self.0.iter();
+        let literals = self.literals.iter();
         let texts = literals.map(|literal| literal.text("{vhost}").replace('*', "%2A"));
         texts.collect::<Vec<_>>().join("*")
     }
@@ -80,8 +100,12 @@ fn check_size(bytes: usize) -> Result<(), &'static str> {
     }
 }
 
-/// Parses text without wildcards. `bytes` counts the size of the whole pattern.
-fn parse_literal(text: &str, claims: &Claims, bytes: &mut usize) -> Result<Literal, &'static str> {
+/// Parses text without wildcards. `on_claim` sees each inserted value, and may refuse it.
+fn parse_literal(
+    text: &str,
+    claims: &Claims,
+    on_claim: &mut impl FnMut(&str) -> Result<(), &'static str>,
+) -> Result<Literal, &'static str> {
     let (mut parts, mut part, mut rest) = (Vec::new(), String::new(), text);
     while let Some((before, after)) = rest.split_once('{') {
         part.push_str(&decoded(before)?);
@@ -94,8 +118,7 @@ fn parse_literal(text: &str, claims: &Claims, bytes: &mut usize) -> Result<Liter
             // `{team}*` would otherwise match every name.
             Some("") => return Err("a claim that it names is empty"),
             Some(value) => {
-                *bytes += value.len();
-                check_size(*bytes)?;
+                on_claim(value)?;
                 part.push_str(value);
                 behind
             }
@@ -167,6 +190,20 @@ mod tests {
         assert!(!pattern.matches("anything", "*"));
         let pattern = parse("{team}-*", "*").expect("a pattern");
         assert_eq!(pattern.describe(), "%2A-*");
+    }
+
+    #[test]
+    fn only_a_whole_word_of_a_value_is_a_wildcard() {
+        for (pattern, team, vhost, expected) in [
+            ("user.{team}", "#", "v", true),
+            ("user.{team}.*", "a.*.b", "v", true),
+            ("{vhost}.*", "red", "#", true),
+            ("user.{team}.*", "a#", "#", false),
+            ("user.#", "#", "#", false),
+        ] {
+            let parsed = parse(pattern, team).expect("a pattern");
+            assert_eq!(parsed.inserts_wildcard(vhost), expected, "{pattern} {team}");
+        }
     }
 
     #[test]

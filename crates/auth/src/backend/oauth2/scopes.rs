@@ -142,7 +142,9 @@ impl Rule {
                 permission,
                 ..
             } => {
+                let is_binding = *permission == Permission::Read;
                 let keys = self.routing_key.as_ref();
+                let keys = keys.filter(|keys| !(is_binding && keys.inserts_wildcard(vhost)));
                 self.permission == *permission
                     && self.name.matches(exchange, vhost)
                     && keys.is_some_and(|keys| keys.matches(routing_key, vhost))

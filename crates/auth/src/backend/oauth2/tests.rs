@@ -116,6 +116,19 @@ fn tags(identity: &Identity) -> String {
 }
 
 #[tokio::test]
+async fn a_claim_is_no_wildcard_in_a_binding_key() {
+    let scope = "mq.read:*/events/user.{team} mq.write:*/events/user.{team} mq.read:*/events/all";
+    for (team, may_bind) in [("red", true), ("#", false), ("red.*", false)] {
+        let claims = json!({"scope": scope, "team": team});
+        let identity = Setup::new().accepted(claims).await;
+        let may = |permission, key: &str| allows(&identity, &topic(permission, "events", key));
+        let key = format!("user.{team}");
+        assert_eq!(may(Permission::Read, &key), may_bind, "{team}");
+        assert!(may(Permission::Write, &key) && may(Permission::Read, "all"));
+    }
+}
+
+#[tokio::test]
 async fn scopes_become_permissions_and_tags() {
     use Permission::{Configure, Read, Write};
     let scope = "openid mq.tag:monitoring mq.tag:king other.tag:administrator mq.read:%2F/* \
