@@ -51,6 +51,10 @@ pub(crate) fn log_replaced_watermark(settings: &Settings, memory_bytes: Option<u
 
 /// Logs one line for each unused section and unsupported setting, file or plugin, and a summary.
 pub(crate) fn log(loaded: &LoadedSettings) {
+    for blank in &loaded.blank_files {
+        let file = blank.path.display();
+        tracing::warn!(%file, "a configuration file sets nothing; restore it if it has lost its contents");
+    }
     if let Some(warning) = of_cluster(loaded) {
         tracing::warn!("{warning}");
     }
