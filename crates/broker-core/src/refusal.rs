@@ -549,7 +549,7 @@ pub enum Refusal {
     // --- The passwords of links. ---
     /// A link has the placeholder of a hidden password, and no stored password may take its place.
     #[error(
-        "{what} has a placeholder for a hidden password, which keeps a stored one only if the host, port, user, virtual host and TLS options are unchanged; type the password"
+        "{what} has a placeholder for a hidden password, which keeps a stored one only for the same host, port, user, virtual host and TLS options, and for a user who cannot read it only for the same queues, exchanges, keys and arguments; type the password"
     )]
     PasswordPlaceholder { what: Box<str> },
 

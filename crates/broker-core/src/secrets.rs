@@ -12,8 +12,8 @@ mod values;
 use std::borrow::Cow;
 use std::ops::Range;
 
-pub(crate) use self::links::with_stored_passwords;
 pub use self::links::{LinkEditor, check_no_placeholder};
+pub(crate) use self::links::{keeps_author, with_stored_passwords};
 pub(crate) use self::values::{is_secret_key, is_uri_key};
 pub use self::values::{is_secret_link_entry, is_secret_setting, link_entry, link_value, masked};
 

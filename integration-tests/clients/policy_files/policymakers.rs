@@ -167,6 +167,11 @@ fn a_link_runs_as_its_policymaker_who_cannot_guess_the_password_of_another() {
     let exported = http.get("/api/definitions");
     assert_eq!(exported["parameters"][0]["sluicemq_author"]["user"], TEAM);
 
+    let local = json!({"uri": "amqp://"});
+    http.add_upstream("local", &local);
+    let plan = post(&fixture, "plan", &upstream("local", local)).expect_status(200);
+    assert!(plan.text.contains("gets another author"), "{}", plan.text);
+
     // No policy uses this upstream, so nothing connects to it.
     let value = json!({"uri": "amqp://app:hunter2@localhost"});
     http.put(

@@ -6,9 +6,12 @@ use super::report::{ImportReport, ImportedObject};
 use super::{Definitions, ParameterDefinition, migrate};
 use crate::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use crate::names::{UserName, VhostName};
+use crate::secrets::keeps_author;
 
 const GAINS_PERMISSIONS: &str = "it names no author, so it gets all permissions although a \
      policymaker may have defined it; check it, or name its author in sluicemq_author";
+
+const CHANGES_AUTHOR: &str = "it gets another author, and so that author's permissions";
 
 /// What an import knows about the possible authors of its links.
 pub(super) struct LinkAuthors<'a> {
@@ -39,8 +42,8 @@ impl<'a> LinkAuthors<'a> {
         }
     }
 
-    /// Returns the author that the definition names, or else that of an equal stored link, or else
-    /// the operator. Warns about a link that gains permissions, or whose author has none.
+    /// Returns the author that the definition names, or else that of a stored link which it only
+    /// tunes, or else the operator. Warns about a link whose author changes or has no permissions.
     pub(super) fn choose(
         &self,
         vhost: &VhostName,
@@ -52,20 +55,17 @@ impl<'a> LinkAuthors<'a> {
         let stored = self.metadata.parameter(&link.component, vhost, &link.name);
         let stored = stored.filter(|stored| !stored.author.is_file());
         if let Some(stored) = stored
-            && stored.value == link.value
+            && keeps_author(self.metadata, stored, &link.value)
             && named.is_none_or(|named| *named == stored.author)
         {
             return stored.author.clone();
         }
         let object = ImportedObject::parameter(vhost, &link.component, &link.name);
-        let Some(named) = named else {
-            let was_restricted = stored.map(|stored| self.is_restricted(&stored.author));
-            if was_restricted.unwrap_or(self.may_omit_authors) {
-                report.warn(object, GAINS_PERMISSIONS);
-            }
-            return ParameterAuthor::Operator;
-        };
-        if let ParameterAuthor::User(user) = named
+        let author = named.unwrap_or(&ParameterAuthor::Operator);
+        let was_restricted = stored.map(|stored| self.is_restricted(&stored.author));
+        if named.is_none() && was_restricted.unwrap_or(self.may_omit_authors) {
+            report.warn(object, GAINS_PERMISSIONS);
+        } else if let ParameterAuthor::User(user) = author
             && self.metadata.permission(user, vhost).is_none()
             && !self.granted.contains(&(user.clone(), vhost.clone()))
         {
@@ -74,8 +74,10 @@ impl<'a> LinkAuthors<'a> {
                  grant them, or set the parameter again"
             );
             report.warn(object, reason);
+        } else if stored.is_some_and(|stored| stored.author != *author) {
+            report.warn(object, CHANGES_AUTHOR);
         }
-        named.clone()
+        author.clone()
     }
 
     /// Returns whether the author could not have given itself all permissions.

@@ -188,6 +188,11 @@ impl DesiredState {
         let import = definitions.plan(&planner.after).map_err(unnamed_error)?;
         planner.kept.extend(waiting.iter().cloned());
         planner.kept.extend(import.report.skipped);
+        // Nothing else in a plan shows that a link gets another author.
+        let warnings = import.report.warnings.into_iter();
+        planner
+            .kept
+            .extend(warnings.filter(|note| note.object.kind == "parameter"));
         // New queues are created with their policies.
         let is_late = |change: &MetadataChange| {
             use MetadataChange as C;

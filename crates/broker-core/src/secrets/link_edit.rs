@@ -75,14 +75,14 @@ pub(super) fn uri_texts(value: &PolicyValue) -> Vec<&str> {
 /// Both are what the editor can read, with placeholders for everything else, so no answer confirms
 /// the guess of a password.
 #[derive(Clone, Copy)]
-pub(crate) struct LinkEdit<'a> {
-    pub(crate) before: &'a PolicyValue,
-    pub(crate) after: &'a PolicyValue,
+pub(super) struct LinkEdit<'a> {
+    pub(super) before: &'a PolicyValue,
+    pub(super) after: &'a PolicyValue,
 }
 
 impl LinkEdit<'_> {
     /// Returns whether the link still moves the same messages with the same logins and passwords.
-    pub(crate) fn only_tunes(self) -> bool {
+    pub(super) fn only_tunes(self) -> bool {
         if let (PolicyValue::List(before), PolicyValue::List(after)) = (self.before, self.after) {
             let mut members = before.iter().zip(after);
             return before.len() == after.len()

@@ -91,6 +91,13 @@ impl LinkEditor {
     }
 }
 
+/// Returns whether an import that names no author leaves the link to the one that it has.
+pub(crate) fn keeps_author(metadata: &Metadata, link: &Parameter, after: &PolicyValue) -> bool {
+    let before = &link.value;
+    before == after
+        || (LinkEdit { before, after }.only_tunes() && has_active_author(metadata, link))
+}
+
 /// Returns whether the link's author is known, and has not lost the link's vhost.
 fn has_active_author(metadata: &Metadata, link: &Parameter) -> bool {
     match &link.author {

@@ -5,13 +5,13 @@
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use broker_core::VhostName;
 use broker_core::metadata::{MetadataChange, MetadataOutcome, Vhost};
 use broker_core::policy::{PolicyForm, PolicyScope};
 use broker_core::policy_value::PolicyValue;
 use broker_core::secrets;
-use management_api::{GlobalParameter, Parameter};
+use management_api::{GlobalParameter, Parameter, WARNING_HEADER};
 use serde_json::{Value, json};
 
 use super::{RouteTable, delete_status, put_status};
@@ -25,6 +25,9 @@ use crate::http::operation_spec::QueryParameter;
 use crate::http::path_params::Path;
 use crate::render;
 use crate::state::Api;
+
+const NEW_AUTHOR: &str = "you have replaced its author, so it now has your permissions, and \
+    depends on your account";
 
 pub(super) const VHOST_LIMITS: &str = "vhost-limits";
 const VHOST_LIMITS_NAME: &str = "limits";
@@ -201,7 +204,7 @@ async fn put(
     Path((component, vhost, name)): Path<(String, String, String)>,
     State(api): State<Api>,
     LargeBody(body): LargeBody,
-) -> Result<StatusCode> {
+) -> Result<Response> {
     let vhost = VhostName::new(vhost);
     let existed = {
         let metadata = api.broker().metadata();
@@ -212,7 +215,7 @@ async fn put(
     let value = body
         .policy_value("value")?
         .ok_or_else(|| ApiError::missing_keys(&["value"]))?;
-    match component.as_str() {
+    let status = match component.as_str() {
         // rabbitmq: policies have their own routes
         POLICY => Err(ApiError::bad_request(
             "policies may not be set using this method",
@@ -247,14 +250,35 @@ async fn put(
                 .await?,
             ))
         }
-        _ => {
-            let editor = links::editor(&api, &caller);
-            let change = editor.set(&api.broker().metadata(), &component, &vhost, &name, value)?;
-            links::check_change(&api, &change)?;
-            let outcome = api.apply(change).await?;
-            Ok(put_status(&outcome))
-        }
-    }
+        _ => return put_link(&api, &caller, (&component, &vhost, &name), value).await,
+    };
+    Ok(status?.into_response())
+}
+
+/// Sets a shovel, an upstream or a set of them, and warns if that gives it another author.
+async fn put_link(
+    api: &Api,
+    caller: &Caller,
+    (component, vhost, name): (&str, &VhostName, &str),
+    value: PolicyValue,
+) -> Result<Response> {
+    let editor = links::editor(api, caller);
+    let (change, before) = {
+        let metadata = api.broker().metadata();
+        let stored = metadata.parameter(component, vhost, name);
+        let change = editor.set(&metadata, component, vhost, name, value)?;
+        (change, stored.map(|link| link.author.clone()))
+    };
+    links::check_change(api, &change)?;
+    let replaced = before.filter(
+        |before| matches!(&change, MetadataChange::SetParameter { author, .. } if author != before),
+    );
+    let status = put_status(&api.apply(change).await?);
+    let Some(previous) = replaced else {
+        return Ok(status.into_response());
+    };
+    tracing::warn!(component, %vhost, name, ?previous, author = ?editor.author, "an edit changed the author of a link");
+    Ok((status, [(WARNING_HEADER, NEW_AUTHOR)]).into_response())
 }
 
 async fn delete(

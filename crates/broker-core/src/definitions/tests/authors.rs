@@ -69,6 +69,18 @@ fn another_author_is_a_change_and_one_without_permissions_is_warned_about() {
 }
 
 #[test]
+fn tuning_keeps_the_author_and_every_other_author_is_warned_about() {
+    let mut metadata = Metadata::default();
+    import(&mut metadata, definitions());
+    let mut tuned = with_author(Json::Null);
+    tuned["parameters"][0]["value"]["reconnect-delay"] = json!(2);
+    assert_eq!(import(&mut metadata, tuned), (user("p"), 1, 0));
+    let taken = import(&mut metadata, with_author(json!("operator")));
+    assert_eq!(taken, (ParameterAuthor::Operator, 1, 1));
+    assert_eq!(import(&mut metadata, definitions()), (user("p"), 1, 1));
+}
+
+#[test]
 fn a_new_link_from_an_export_of_0_2_0_is_warned_about() {
     let mut old = with_author(Json::Null);
     old["product_version"] = json!("0.1.0");

@@ -26,12 +26,6 @@ impl Metadata {
         self.require_feature(Feature::SafeDefaults, "the conversion of a queue")
     }
 
-    /// Checks that every node knows `Parameter::hides_passwords`.
-    pub(crate) fn check_can_hide_passwords(&self) -> Result<()> {
-        let what = "a link that keeps the password of another author";
-        self.require_feature(Feature::SafeDefaults, what)
-    }
-
     /// Returns whether new exchanges cannot have its name. Release 0.5.0 accepted `sluicemq.retry-after`.
     pub(in crate::metadata) fn reserves_name_of(&self, control: ControlExchange) -> bool {
         control != ControlExchange::RetryAfter || self.has_feature(Feature::SafeDefaults)
