@@ -1,6 +1,7 @@
 //! A rolling upgrade from the previous release under load, by the steps of `docs/reference/upgrading.md`.
 //! `integration-tests/release/upgrade/run` builds that release and runs the test.
 
+mod passwords;
 mod policy_files;
 mod snapshots;
 mod work_queues;

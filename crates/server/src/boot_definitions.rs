@@ -69,7 +69,8 @@ pub(crate) async fn import(
         tracing::info!(file = %path.display(), "skipped the definitions import: unchanged since the last import");
         return Ok(false);
     }
-    let algorithm = settings.auth.hashing_algorithm.into();
+    let configured = HashingAlgorithm::from(settings.auth.hashing_algorithm);
+    let algorithm = configured.for_cluster(&broker.metadata());
     let hashing = tokio::task::spawn_blocking(move || with_hashes(files, algorithm)).await;
     let files: Arc<[_]> = hashing
         .map_err(|error| refused(path, error.to_string()))?
