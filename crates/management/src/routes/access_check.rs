@@ -53,7 +53,10 @@ async fn admit(api: &Api, path: &str, parts: &mut Parts) -> Result<()> {
     // For exempt callers the handler reports a missing vhost, with the text of its route.
     if !is_exempt {
         let vhost = VhostName::new(vhost.ok_or(ApiError::ObjectNotFound)?);
-        caller.check_vhost_access(&api.broker().metadata(), &vhost)?;
+        // rabbitmq: from 4.3.7 on, the answer does not tell a foreign vhost from a missing one
+        caller
+            .check_vhost_access(&api.broker().metadata(), &vhost)
+            .map_err(|_| ApiError::hidden())?;
     }
     parts.extensions.insert(caller);
     Ok(())

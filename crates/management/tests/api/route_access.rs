@@ -333,6 +333,21 @@ async fn an_administrator_lacks_only_the_permissions_that_amqp_requires() {
 }
 
 #[tokio::test]
+async fn no_answer_tells_a_foreign_vhost_from_a_missing_one() {
+    let server = server_with("policymaker").await;
+    let mut compared = 0;
+    for mut call in calls(&server).await {
+        if call.is_foreign {
+            let of_foreign = send(&server, &call).await;
+            call.path = call.path.replace(FOREIGN, "missing");
+            assert_eq!(send(&server, &call).await, of_foreign, "{call:?}");
+            compared += 1;
+        }
+    }
+    assert!(compared > 0);
+}
+
+#[tokio::test]
 async fn an_encoded_name_needs_the_same_tag_as_the_plain_one() {
     let server = server_with("policymaker").await;
     for path in [
