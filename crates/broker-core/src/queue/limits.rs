@@ -147,10 +147,17 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.enforce_limits(now, out, &mut no_quota);
     }
 
-    /// Returns the first ready message, or else the oldest scheduled one.
+    /// Returns the first ready message, or else a scheduled one.
     fn first_to_drop(&self) -> Option<TablePosition> {
         let head = self.ready.head().map(|head| head.position);
-        head.or_else(|| self.oldest_scheduled())
+        head.or_else(|| self.scheduled_to_drop())
+    }
+
+    /// Returns the scheduled message that is due first. One that is being moved goes last.
+    // rabbitmq 4.4: quorum queues, drop-head
+    fn scheduled_to_drop(&self) -> Option<TablePosition> {
+        let next = self.next_scheduled().map(|(_, place)| place);
+        next.or_else(|| self.oldest_scheduled())
     }
 
     fn drop_head(&mut self, out: &mut Effects<C>) {
@@ -186,7 +193,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             }
         };
         drop(ready);
-        let Some(position) = first.or_else(|| self.oldest_scheduled()) else {
+        let Some(position) = first.or_else(|| self.scheduled_to_drop()) else {
             return false;
         };
         self.dead_letter_or_drop(position, DeathReason::MaxLength, out);

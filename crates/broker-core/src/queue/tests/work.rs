@@ -162,6 +162,24 @@ fn a_queue_is_unused_only_from_the_time_of_its_last_scheduled_message() {
 }
 
 #[test]
+fn drop_head_takes_the_scheduled_message_that_is_due_first() {
+    let settings = QueueSettings {
+        max_length: Some(2),
+        ..QueueSettings::default()
+    };
+    let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
+    for (id, due) in [(1, 900), (2, 500), (3, 700)] {
+        let attributes = WorkAttributes {
+            due: Some(Timestamp(due)),
+            ..WorkAttributes::default()
+        };
+        publish(&mut queue, entry(id), attributes);
+    }
+    let kept = [1, 2, 3].map(|id| queue.entry(EntryId(id)).is_some());
+    assert_eq!(kept, [true, false, true]);
+}
+
+#[test]
 fn a_backlog_precedes_new_groups_and_has_no_keys_also_in_a_replay() {
     let mut leader = QueueMachine::new(QueueKind::Quorum, &QueueSettings::default(), NOW);
     let mut replayed = QueueMachine::new(QueueKind::Quorum, &settings(), NOW);
