@@ -39,9 +39,8 @@ const RABBITMQ_DEFAULTS: [RabbitMqDefault; 6] = [
     RabbitMqDefault {
         key: "quorum.delivery_limit_counts",
         value: "failures",
-        difference: "basic.nack, basic.recover and timeouts count towards the delivery limit of a \
-                     quorum queue, so a message that is requeued while others succeed, as \
-                     with Dramatiq's long delays, is dead-lettered",
+        difference: "timeouts count towards the delivery limit of a quorum queue, and so do \
+                     basic.nack and basic.recover if you have set that limit",
     },
     RabbitMqDefault {
         key: "quorum.delivery_limit_cycles",
@@ -52,8 +51,8 @@ const RABBITMQ_DEFAULTS: [RabbitMqDefault; 6] = [
     RabbitMqDefault {
         key: "quorum.isolate_poison_messages",
         value: "false",
-        difference: "a message that fails repeatedly waits before its next delivery, and its \
-                     failures do not count while all others fail too",
+        difference: "a message that has been requeued 100 times waits for up to a second, and \
+                     those that a crash takes beyond the delivery limit are tried once more",
     },
 ];
 

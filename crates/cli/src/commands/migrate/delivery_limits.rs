@@ -1,4 +1,4 @@
-//! Finds the source's queues with a low delivery limit, which a link cannot learn over AMQP.
+//! Finds the delivery limits of the source's queues, which a link cannot learn over AMQP.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,32 @@ const COLUMNS: &str = "vhost,name,type,arguments,delivery_limit,effective_policy
 pub(super) type DeliveryLimits = BTreeMap<QueueId, u64>;
 
 pub(super) fn of_source(brokers: &Brokers) -> Result<DeliveryLimits> {
-    let path = api_path(["queues"].into_iter().chain(brokers.only_vhost()));
-    let listed = brokers.source.list(&format!("{path}?columns={COLUMNS}"))?;
+    let listed = list(brokers)?;
     let limits = listed
         .iter()
         .filter_map(|queue| Some((id_of(queue), low_limit(queue)?)));
     Ok(limits.collect())
+}
+
+/// Returns whether an argument or a policy limits the deliveries of any of the source's queues.
+pub(super) fn is_any_set(brokers: &Brokers) -> Result<bool> {
+    Ok(list(brokers)?
+        .iter()
+        .any(|queue| set_limit(queue).is_some()))
+}
+
+fn list(brokers: &Brokers) -> Result<Vec<Value>> {
+    let path = api_path(["queues"].into_iter().chain(brokers.only_vhost()));
+    brokers.source.list(&format!("{path}?columns={COLUMNS}"))
+}
+
+fn set_limit(queue: &Value) -> Option<u64> {
+    let stated = [
+        &queue["arguments"]["x-delivery-limit"],
+        &queue["effective_policy_definition"]["delivery-limit"],
+    ];
+    let lowest = stated.into_iter().filter_map(Value::as_u64).min();
+    lowest.filter(|_| Queue::from_json(queue).kind == "quorum")
 }
 
 // rabbitmq: 3.13 does not report the limit itself, which is the smaller of argument and policy
@@ -30,12 +50,8 @@ fn low_limit(queue: &Value) -> Option<u64> {
     if Queue::from_json(queue).kind != "quorum" {
         return None;
     }
-    let stated = [
-        &queue["delivery_limit"],
-        &queue["arguments"]["x-delivery-limit"],
-        &queue["effective_policy_definition"]["delivery-limit"],
-    ];
-    let lowest = stated.into_iter().filter_map(Value::as_u64).min();
+    let reported = queue["delivery_limit"].as_u64();
+    let lowest = reported.into_iter().chain(set_limit(queue)).min();
     lowest.filter(|limit| *limit < ASSUMED_DELIVERY_LIMIT)
 }
 

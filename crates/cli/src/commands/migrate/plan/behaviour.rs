@@ -8,6 +8,7 @@ use crate::failure::Result;
 use crate::untyped::string;
 
 use super::super::brokers::Brokers;
+use super::super::delivery_limits;
 use super::super::import::item;
 use super::super::queues::Queues;
 use super::{CONFIGURATION, Report};
@@ -23,14 +24,25 @@ pub(super) fn check(brokers: &Brokers, queues: &Queues, report: &mut Report) -> 
         report.differences.extend(differences(&ours, Some(&theirs)));
         return Ok(());
     }
-    report.differences.extend(differences(&ours, None));
-    if string(&source.overview, "product_version").starts_with("3.")
-        && queues.values().any(|queue| queue.kind == "quorum")
-    {
+    let version = string(&source.overview, "product_version");
+    let mut found = differences(&ours, None);
+    if !(ignores_nacks(version) && delivery_limits::is_any_set(brokers)?) {
+        found.retain(|finding| finding.name != "quorum.delivery_limit_counts");
+    }
+    report.differences.extend(found);
+    if version.starts_with("3.") && queues.values().any(|queue| queue.kind == "quorum") {
         let finding = item("queue_type", "", "quorum", DELIVERY_LIMIT);
         report.differences.push(finding);
     }
     Ok(())
+}
+
+/// Returns whether this release of RabbitMQ counts no nack, even towards a limit that is set.
+fn ignores_nacks(version: &str) -> bool {
+    let numbers = version
+        .split('.')
+        .map_while(|part| part.parse::<u32>().ok());
+    numbers.ge([4, 3])
 }
 
 /// Returns where the target differs from RabbitMQ. If the source is a SluiceMQ, `theirs` has its
@@ -60,6 +72,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_releases_from_4_3_ignore_nacks() {
+        let versions = ["3.13.7", "4.2.9", "4.3.0", "4.10.1", "5.0.0-rc.1", ""];
+        let expected = [false, false, true, true, true, false];
+        assert_eq!(versions.map(ignores_nacks), expected);
+    }
 
     #[test]
     fn the_plan_names_the_settings_that_differ_from_the_old_broker() {
