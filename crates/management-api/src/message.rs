@@ -80,6 +80,16 @@ pub struct QueuedMessage {
     pub delivery_count: u32,
     /// Total number of requeues.
     pub acquired_count: u32,
+    /// How its last delivery ended, such as `nack` or `connection-lost`. A restart or a change of
+    /// leader forgets this and `failure_reason`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_requeue: Option<String>,
+    /// The latest reason that a consumer has given for its failure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure_reason: Option<String>,
+    /// When its wait for a retry or in an endless loop ends, in milliseconds since the epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_attempt: Option<u64>,
     /// The consumer that it was delivered to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer_tag: Option<String>,

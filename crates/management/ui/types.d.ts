@@ -351,6 +351,10 @@ export interface QueuedMessage {
   arrived?: string;
   bytes: number;
   delivery_count: number;
+  acquired_count: number;
+  last_requeue?: string;
+  failure_reason?: string;
+  next_attempt?: number;
   expires_at?: number;
   delayed_until?: number;
   unacked_since?: number;

@@ -5,7 +5,7 @@ use amqp::Properties;
 use broker_core::ConsumerTag;
 use broker_core::dead_letter::DeathReason;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{EntryId, EntryState, EntryView, GroupCounts};
+use broker_core::queue::{EntryId, EntryState, EntryView, GroupCounts, MessageFailure};
 use storage::{Location, Tier};
 
 use super::client::ChannelView;
@@ -76,6 +76,8 @@ pub struct QueuedMessage {
     pub delivery_count: u32,
     /// The total number of requeues.
     pub acquired_count: u32,
+    /// What this node knows about the last requeue.
+    pub failure: Option<MessageFailure>,
     /// Where the content was on disk when the message was listed.
     pub(super) place: Option<(Tier, Location)>,
     loaded: Option<LoadedBlob>,
@@ -324,6 +326,7 @@ fn queued_message(
         expires_at_ms: expires_at.map(|at| at.0),
         delivery_count: entry.delivery_count,
         acquired_count: entry.acquired_count,
+        failure: state.machine.message_failure(entry.id),
         place: place.map(|(tier, place)| (tier, *place)),
         loaded: None,
         properties: None,

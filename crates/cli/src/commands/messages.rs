@@ -1,6 +1,7 @@
 //! `sluicectl publish`, `get`, `consume` and `peek`: commands for individual messages.
 
 use std::io::Read;
+use std::time::UNIX_EPOCH;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -13,12 +14,19 @@ use crate::command_context::CommandContext;
 use crate::escape;
 use crate::failure::{EX_DATAERR, Failure, Result};
 use crate::object_kinds::exchange_in_path;
-use crate::output::{Format, cell, count_of, unescaped};
+use crate::output::{Format, cell, count_of, duration_ms, unescaped};
 use crate::terminal::{STDOUT_NAME, is_writable, print_data, print_error, write_error};
 use crate::untyped::into_elements;
 
 /// The `delivery_mode` of a message that survives a restart.
 const PERSISTENT: u8 = 2;
+/// The columns that the table of `peek` has if any message has a value for them.
+const FAILURE_COLUMNS: [(&str, &str); 4] = [
+    ("REQUEUES", "acquired_count"),
+    ("LAST REQUEUE", "last_requeue"),
+    ("REASON", "failure_reason"),
+    ("NEXT ATTEMPT", "next_attempt"),
+];
 
 /// Publish a message. It is persistent unless it has the property delivery_mode=1.
 #[derive(Args, Debug)]
@@ -402,8 +410,13 @@ impl Peek {
         let mut first = ("ENTRY", "entry");
         if context.format() == Format::Table {
             first = ("#", "row");
+            let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
             for (index, row) in rows.iter_mut().filter_map(Value::as_object_mut).enumerate() {
                 row.insert("row".to_owned(), Value::from(index + 1));
+                if let Some(at_ms) = row.get("next_attempt").and_then(Value::as_u64) {
+                    let wait = duration_ms(at_ms.saturating_sub(now_ms));
+                    row.insert("next_attempt".to_owned(), format!("in {wait}").into());
+                }
             }
         }
         let mut defaults = vec![
@@ -420,6 +433,15 @@ impl Peek {
         let has_id = |row: &Value| row["message"]["properties"]["message_id"].is_string();
         if context.format() == Format::Table && rows.iter().any(has_id) {
             defaults.insert(1, ("MESSAGE ID", "message.properties.message_id"));
+        }
+        if context.format() == Format::Table {
+            let has = |field: &str| {
+                rows.iter()
+                    .any(|row| !row[field].is_null() && row[field] != 0)
+            };
+            let shown = FAILURE_COLUMNS.into_iter().filter(|(_, field)| has(field));
+            let before_body = defaults.len() - 1;
+            defaults.splice(before_body..before_body, shown);
         }
         context.print_rows(&rows, &defaults, "entry")
     }

@@ -113,7 +113,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         let counts = failed().filter_map(|(place, _)| Some(self.table.get(place)?.delivery_count));
         let over_at = latest.at + Millis(latest.held.0.saturating_mul(2)) + OVER_AFTER;
         let is_outage = latest.count >= OUTAGE_FAILURES
-            && latest.since < latest.at
+            && (latest.since < latest.at || !latest.cause.is_loss())
             && (now <= over_at || !self.has_unacked());
         let delayed = self.delayed.as_ref().and_then(|delayed| delayed.next_due());
         let next_attempt = state.waits.until().into_iter().chain(delayed).min();
@@ -133,8 +133,8 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Describes the last requeue of a message, unless a restart or a change of leader has followed.
     pub fn message_failure(&self, id: EntryId) -> Option<MessageFailure> {
-        let place = self.table.look_up(id)?;
-        let history = self.histories.as_ref()?.get(place)?;
+        let (histories, place) = (self.histories.as_ref()?, self.table.look_up(id)?);
+        let history = histories.get(place)?;
         let waits = self.failures.as_ref().map(|state| &state.waits);
         Some(MessageFailure {
             outcome: history.attempts.last()?.outcome,

@@ -347,6 +347,7 @@ pub(super) fn render_message(
         } => Some((channel, consumer, *since_ms)),
         _ => None,
     };
+    let failure = message.failure.as_ref();
     let death = message.with_view(|view| render_death(&amqp::Properties::trusted(view.properties)));
     QueuedMessage {
         entry: message.entry,
@@ -358,6 +359,12 @@ pub(super) fn render_message(
         expires_at: message.expires_at_ms.map(to_wall_ms),
         delivery_count: message.delivery_count,
         acquired_count: message.acquired_count,
+        last_requeue: failure.map(|failure| failure.outcome.name().to_owned()),
+        failure_reason: failure.and_then(|failure| Some(failure.reason.as_deref()?.to_owned())),
+        next_attempt: match message.state {
+            MessageState::Delayed { until_ms } => Some(to_wall_ms(until_ms)),
+            _ => failure.and_then(|failure| Some(to_wall_ms(failure.waits_until?.0))),
+        },
         consumer_tag: holder
             .and_then(|(_, consumer, _)| consumer.as_ref())
             .map(ToString::to_string),

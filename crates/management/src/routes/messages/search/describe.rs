@@ -4,7 +4,7 @@ use broker::MessageView;
 use broker::admin::{MessageState, ParkedEntry, QueuedMessage, StreamMessage};
 use broker_core::metadata::QueueId;
 use management_api::FoundMessage;
-use management_api::text::duration_ms;
+use management_api::text::{counted, duration_ms};
 
 use crate::access::{Caller, HIDDEN};
 use crate::base::time::{from_wall_ms, now_ms};
@@ -30,13 +30,16 @@ pub(super) fn queued(api: &Api, queue: QueueId, message: &QueuedMessage) -> Foun
         return FoundMessage::new("scheduled", text, details);
     };
     let mut client = None;
-    let (state, text) = match &message.state {
+    let (state, mut text) = match &message.state {
         MessageState::Ready if is_paused => ("blocked", "the queue is paused".to_owned()),
         MessageState::Ready if broker.is_in_blocked_group(queue, message.entry) => (
             "blocked",
             "waits for an earlier message of its group".to_owned(),
         ),
-        MessageState::Ready => ("ready", "waits for a consumer".to_owned()),
+        MessageState::Ready => match details.next_attempt.map(from_wall_ms) {
+            Some(at_ms) => ("retrying", format!("its next attempt is {}", due(at_ms))),
+            None => ("ready", "waits for a consumer".to_owned()),
+        },
         MessageState::Scheduled { until_ms } => ("scheduled", due(*until_ms)),
         MessageState::Delayed { until_ms } => {
             ("retrying", format!("its retry is {}", due(*until_ms)))
@@ -65,6 +68,16 @@ pub(super) fn queued(api: &Api, queue: QueueId, message: &QueuedMessage) -> Foun
             ("unacked", format!("held by {holder}{of} for {age}"))
         }
     };
+    // A restart can raise the count of a message that was only about to be delivered.
+    if details.last_requeue.is_some() || details.acquired_count > 1 {
+        text += &format!("; {}", counted(details.acquired_count, "requeue"));
+    }
+    if let Some(cause) = &details.last_requeue {
+        text += &format!(", the last by {cause}");
+    }
+    if let Some(reason) = &details.failure_reason {
+        text += &format!("; last reason: {reason}");
+    }
     // Of another node's channel, the leader knows only the client's name.
     details.channel_details = details
         .channel_details
