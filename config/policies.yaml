@@ -65,7 +65,7 @@
 #           # requeued and unacknowledged deliveries
 #           delivery-limit: 5              # quorum queues; negative means unlimited
 #           delivery-limit-counts: returns # or failures
-#           isolate-poison-messages: false # count every requeue, also in an outage
+#           isolate-poison-messages: false # no slowed loops, and no suspects after a crash
 #           delayed-retry-type: failed     # disabled, all, failed, returned
 #           delayed-retry-min: 1s
 #           delayed-retry-max: 1m

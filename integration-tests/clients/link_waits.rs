@@ -1,5 +1,6 @@
 //! Links that wait for their destination keep the messages of a source with a small delivery limit.
 
+use integration_tests::request::basic_reject;
 use integration_tests::{
     BrokerProcess, Channel, ConsumerSpec, ExchangeSpec, QueueSpec, expect_soon, own_broker,
 };
@@ -132,7 +133,7 @@ fn a_waiting_shovel_pauses_itself_before_restarts_of_its_node_use_up_the_limit()
         source.declare(&counting_like_rabbitmq("in"));
         source.put_all("in", texts(1, 0));
         for _ in 0..15 {
-            source.requeue(&source.get_soon("in"));
+            source.send(&basic_reject(source.get_soon("in").tag, true));
         }
         declare_full_queue(&near);
         define_shovel(&near, &uri(&far));

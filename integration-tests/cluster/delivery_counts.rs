@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use integration_tests::request::basic_reject;
-use integration_tests::{BrokerProcess, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon};
+use integration_tests::{
+    BrokerProcess, Channel, ConsumerSpec, Delivery, QueueSpec, Value, expect_soon,
+};
 
 use crate::local_cluster::{TestCluster, others};
 use crate::vhost_defaults::start_with_current_rules;
@@ -13,11 +15,13 @@ pub(crate) fn count(delivery: &Delivery) -> i64 {
     header.and_then(Value::as_integer).unwrap_or(0)
 }
 
-/// Returns a queue that logs no deliveries, so that only requeues count, and all of them.
+/// Returns a queue that logs no deliveries, so that only requeues count.
 fn without_limit() -> QueueSpec {
-    QueueSpec::quorum("q")
-        .argument("x-delivery-limit", -1)
-        .argument("x-isolate-poison-messages", false)
+    QueueSpec::quorum("q").argument("x-delivery-limit", -1)
+}
+
+fn reject(channel: &Channel, delivery: &Delivery) {
+    channel.send(&basic_reject(delivery.tag, true));
 }
 
 #[test]
@@ -28,11 +32,11 @@ fn a_count_that_a_consumer_has_seen_outlives_the_leader() {
     let consumer = cluster.channel(leader);
     consumer.consume(&ConsumerSpec::of("q"));
     consumer.put("q", "m");
-    consumer.requeue(&consumer.expect_delivery());
+    reject(&consumer, &consumer.expect_delivery());
     let second = consumer.expect_delivery();
     others(leader).iter().for_each(|node| cluster.kill(*node));
     // The leader still holds its lease, but can commit nothing.
-    consumer.requeue(&second);
+    reject(&consumer, &second);
     let third = consumer.delivery_within(Duration::from_millis(300));
     let seen = count(&third.unwrap_or(second));
     cluster.kill(leader);
@@ -62,7 +66,7 @@ fn a_delivery_counts_if_it_is_lost_with_the_leader_and_not_if_the_leader_only_mo
     cluster.move_leader("q", next, one);
     let behind = survivor.get_soon("q");
     assert_eq!((behind.text(), count(&behind)), ("behind".into(), 0));
-    survivor.send(&basic_reject(held.tag, true));
+    reject(&survivor, &held);
     // The reject counts, and the move has added nothing.
     assert_eq!(count(&survivor.get_soon("q")), 2);
 }
@@ -75,11 +79,11 @@ fn a_requeue_counts_although_its_leader_dies_before_reading_it() {
     let leader = cluster.leader("q", 1);
     let client = cluster.channel(others(leader)[0]);
     client.put("q", "m");
-    client.requeue(&client.get_soon("q"));
+    reject(&client, &client.get_soon("q"));
     let second = client.get_soon("q");
     assert_eq!(count(&second), 1);
     cluster.node(leader).pause();
-    client.requeue(&second);
+    reject(&client, &second);
     client.sync();
     cluster.kill(leader);
     client.expect_ready("q", 1);
@@ -125,11 +129,11 @@ fn a_requeue_just_before_or_after_a_move_of_the_leader_counts_once() {
     let mut held = client.get_soon("q");
     for (requeues, next) in (1..).zip([1, 2, 3, 1, 2, 3]) {
         if requeues % 2 == 0 {
-            client.requeue(&held);
+            reject(&client, &held);
             cluster.move_leader("q", next, 1);
         } else {
             cluster.move_leader("q", next, 1);
-            client.requeue(&held);
+            reject(&client, &held);
         }
         held = client.get_soon("q");
         assert_eq!(count(&held), requeues);

@@ -9,6 +9,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
+use crate::classic_queues::sluicectl;
 use crate::local_cluster::{TestCluster, others};
 
 const WHY: &str = "/api/queues/%2F/jobs/why";
@@ -68,6 +69,30 @@ fn an_outage_is_explained_on_one_node() {
     let broker = BrokerProcess::start();
     broker.channel().declare(&QueueSpec::quorum("jobs"));
     expect_outage(&start_worker(broker.channel()), &broker.http());
+}
+
+#[test]
+fn an_ordered_queue_shows_its_outage_and_the_next_attempt_of_its_job() {
+    let cluster = TestCluster::start();
+    let worker = cluster.channel(1);
+    worker.declare(&QueueSpec::quorum("jobs").argument("x-single-active-consumer", true));
+    worker.prefetch(1);
+    let (worker, http) = (start_worker(worker), cluster.http(2));
+    expect_soon("a job that waits", &json!(["nack", REASON, true]), || {
+        fail_deliveries(&worker);
+        let first = &http.get("/api/queues/%2F/jobs/peek?count=1")[0];
+        let waits = first["next_attempt"].is_u64() && first["acquired_count"].as_u64() > Some(106);
+        json!([first["last_requeue"], first["failure_reason"], waits])
+    });
+    let why = http.get(WHY);
+    assert_eq!(why["verdict"], "failing", "{why}");
+    assert!(!why.to_string().contains("delivery-limit"), "{why}");
+    assert!(http.problems("poison-loop").is_empty());
+    let (_, peeked) = sluicectl(&cluster, "peek jobs");
+    assert!(
+        peeked.contains("REQUEUES") && peeked.contains(REASON),
+        "{peeked}"
+    );
 }
 
 #[test]

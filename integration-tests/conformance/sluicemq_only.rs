@@ -52,9 +52,9 @@ fn every_listed_difference_names_a_test_of_this_suite() {
     }
 }
 
-// Our own default: every requeue counts towards the delivery limit.
+// Our own default: every requeue counts towards a delivery limit that is set.
 #[test]
-fn by_default_every_requeue_counts_towards_the_delivery_limit() {
+fn by_default_every_requeue_counts_towards_a_set_delivery_limit() {
     own_broker(|| {
         let channel = broker().channel();
         quorum(&channel, "returns", "x-delivery-limit", 2);

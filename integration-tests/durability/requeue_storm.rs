@@ -78,5 +78,5 @@ fn constant_requeuing_uses_bounded_disk_and_loses_nothing() {
     channel.expect_ready("storm", MESSAGES);
     let counted = channel.get_soon("storm");
     let headers = format!("{:?}", counted.properties);
-    assert!(headers.contains("x-delivery-count"), "{headers}");
+    assert!(headers.contains("x-acquired-count"), "{headers}");
 }

@@ -52,9 +52,7 @@ pub(crate) fn expect_problems(http: &Http, wanted: &[&str]) {
 
 /// A queue that gives a message up at its first counted requeue.
 pub(crate) fn without_retries(name: &str) -> QueueSpec {
-    QueueSpec::quorum(name)
-        .argument("x-delivery-limit", 0)
-        .argument("x-isolate-poison-messages", false)
+    QueueSpec::quorum(name).argument("x-delivery-limit", 0)
 }
 
 /// Publishes messages of 10,000 bytes to a new queue `work`, and takes each to its delivery limit.

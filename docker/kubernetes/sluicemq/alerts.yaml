@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: "All consumers of a queue on {{ $labels.instance }} are stuck; run sluicectl doctor"
           description: *objects
-      # The problem begins after a minute of failures. It is critical if every delivery fails.
+      # The problem begins after a minute in which deliveries have failed and none has succeeded.
       - alert: SluiceMQDeliveriesFailing
         expr: sluicemq_problems{kind="deliveries-failing"} > 0
         annotations:

@@ -61,11 +61,7 @@ fn settings(kind: QueueKind) -> QueueSettings {
 /// Nacks each message separately, newest first. This is the worst order, because each one belongs
 /// before all that were already requeued.
 fn requeue_storm(messages: u64, kind: QueueKind) {
-    let settings = QueueSettings {
-        isolate_poison_messages: false,
-        ..settings(kind)
-    };
-    let mut harness = QueueHarness::new(kind, &settings);
+    let mut harness = QueueHarness::new(kind, &settings(kind));
     harness.add_consumer(1, u16::MAX, false);
     harness.enqueue(messages, |_| None);
     harness.dispatch();
@@ -80,17 +76,21 @@ fn requeue_storm(messages: u64, kind: QueueKind) {
     assert_eq!(harness.held.len() as u64, messages);
 }
 
-/// Nacks each message separately, in a queue that takes that for an outage.
+/// Nacks each message separately, in a loop that the queue slows.
 fn outage(messages: u64) {
     let mut harness = QueueHarness::new(QueueKind::Quorum, &settings(QueueKind::Quorum));
     harness.add_consumer(1, u16::MAX, false);
     harness.enqueue(messages, |_| None);
+    let ids = Vec::from_iter(harness.queue.live_from(EntryId(0)).map(|entry| entry.id));
+    for id in ids {
+        harness.queue.restore_returned(id, 0, 200, None);
+    }
     harness.dispatch();
     counted(&mut || {
         for (holder, entry) in std::mem::take(&mut harness.held) {
             harness.settle(holder, &[entry], Settlement::Requeue(ReturnCause::Nack));
+            harness.dispatch();
         }
-        harness.dispatch();
     });
     assert_eq!(harness.queue.counts().ready, messages);
 }

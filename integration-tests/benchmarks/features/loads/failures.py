@@ -76,9 +76,6 @@ async def reject(trial: Trial, arguments: Fields) -> None:
 
 
 async def delivery_limit(trial: Trial) -> None:
-    """Every failure counts, as in RabbitMQ."""
-    if trial.is_sluicemq:
-        await clients.set_policy(trial, "jobs", {"isolate-poison-messages": False})
     await fail_always(trial, {"x-delivery-limit": 2}, 2, REJECT_REQUEUES)
 
 
@@ -105,8 +102,6 @@ async def outage(trial: Trial) -> None:
 
 async def ack_timeouts(trial: Trial) -> None:
     """As many workers as messages each hold one beyond its time."""
-    if trial.is_sluicemq:
-        await clients.set_policy(trial, "jobs", {"isolate-poison-messages": False})
     arguments = {**DEAD_LETTERS, "x-consumer-timeout": 1000, "x-delivery-limit": -1}
     client = await jobs(trial, arguments)
     workers = [await trial.connect() for _ in range(trial.size)]
