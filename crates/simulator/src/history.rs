@@ -10,8 +10,10 @@ use broker_core::queue::RemovalReason;
 
 use crate::environment::scheduler;
 use crate::environment::shared::Shared;
+use crate::excuse::Excuse;
 use crate::pipeline::Action;
 use crate::queues::Queue;
+use crate::role::Role;
 
 /// How often each node looks for new leaders.
 pub(crate) const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -104,7 +106,7 @@ pub(crate) enum Check {
     AckBeforeClose,
     /// The delivery count of a message never goes back
     DeliveryCount,
-    /// A delivery that is outstanding when its node crashes counts, if its queue counts plainly
+    /// A delivery that is outstanding when its node crashes counts
     CrashCount,
     /// A delivery that an orderly stop or a drain ends does not count
     StopCount,
@@ -164,6 +166,9 @@ impl fmt::Display for Check {
         f.write_str(value.as_ref().map_or("", |value| value.get_name()))
     }
 }
+
+/// A state that was not reached, with the rule that demands it.
+pub(crate) type Unmet = (Check, String);
 
 /// What happens to a message on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -279,7 +284,7 @@ pub(crate) enum Event {
     Connected {
         connection: ConnectionId,
         node: u64,
-        role: String,
+        role: Role,
     },
     /// The node has told the client to close, because it is being stopped or drained.
     ClosedByOperator(ConnectionId),
@@ -403,8 +408,10 @@ pub(crate) enum Event {
     EpochEnding(u64),
     /// The files of this node are replaced or damaged.
     FilesLost(u64),
-    /// Some of its files are damaged, and it may go on writing to them.
+    /// Some of its files are damaged.
     FilesDamaged(u64),
+    /// These messages were in such a file, or have been written to it since.
+    InDamagedFile(u64, Vec<MessageId>),
     /// The cluster has forgotten this node.
     Forgotten(u64),
     /// The node begins an orderly stop.
@@ -432,6 +439,8 @@ pub(crate) enum Event {
     Note(String),
     /// A rule was broken in a way that the other events do not show.
     Violated(Check, String),
+    /// Such a rule has let something pass.
+    Excused(Excuse),
 }
 
 /// An event with its time. No two have the same time.
@@ -507,6 +516,9 @@ impl fmt::Display for Record {
             Event::EpochEnding(node) => write!(f, "the cluster gives up on node {node}"),
             Event::FilesLost(node) => write!(f, "node {node} loses files"),
             Event::FilesDamaged(node) => write!(f, "node {node} has damaged files"),
+            Event::InDamagedFile(node, messages) => {
+                write!(f, "the damaged files of node {node} have {messages:?}")
+            }
             Event::Forgotten(node) => write!(f, "node {node} is forgotten"),
             Event::Stopping(node) => write!(f, "node {node} begins to stop"),
             Event::Stopped(node) => write!(f, "node {node} has stopped"),
@@ -555,6 +567,7 @@ impl fmt::Display for Record {
             Event::PoisonJob(message) => write!(f, "m{message} is the poison job"),
             Event::Overloaded => f.write_str("the overload begins"),
             Event::Violated(check, text) => write!(f, "VIOLATION of {check}: {text}"),
+            Event::Excused(excuse) => write!(f, "the excuse {excuse} applies"),
         }
     }
 }
@@ -595,6 +608,14 @@ pub(crate) fn note(text: String) {
 
 pub(crate) fn violation(check: Check, text: String) {
     record(Event::Violated(check, text));
+}
+
+/// Returns `applies`, and records the excuse if it does. Ask only about something that breaks a rule otherwise.
+pub(crate) fn excuses(excuse: Excuse, applies: bool) -> bool {
+    if applies {
+        record(Event::Excused(excuse));
+    }
+    applies
 }
 
 pub(crate) fn read<T>(read: impl FnOnce(&[Record]) -> T) -> T {

@@ -19,6 +19,8 @@
 //! | `places`, `link_starts` | Record where queues are and where links run |
 //! | `checks` | The rules, as functions of the history |
 //! | `history` | What the clients saw and which faults happened |
+//! | `excuse` | The names of the cases that a check lets pass |
+//! | `role` | What a client does |
 //! | `plan` | The configuration, workloads and faults of a seed, an aimed run or a script |
 //! | `pipeline`, `queues` | The workloads: features in combination, and each alone |
 //! | `environment` | Simulated threads, clocks, disks and network |
@@ -34,6 +36,9 @@ mod director;
 mod enumeration;
 mod environment;
 mod epoch_ends;
+#[cfg(test)]
+mod every_check;
+mod excuse;
 mod faults;
 mod history;
 mod link_starts;
@@ -44,6 +49,7 @@ mod places;
 mod plan;
 mod queues;
 mod replica_differences;
+mod role;
 mod run;
 
 pub use command::main;

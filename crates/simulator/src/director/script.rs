@@ -51,6 +51,7 @@ fn follow(driver: &mut Driver<'_>, instruction: &Instruction) -> Result<(), Stri
         Instruction::Expect(condition) => expect(driver, *condition, CONDITION_TIME)?,
         Instruction::ExpectWithin(time, condition) => expect(driver, *condition, *time)?,
         Instruction::Wait(time) => driver.run_for(*time),
+        Instruction::Recover => driver.await_recovery().map_err(|(_, why)| why)?,
         Instruction::Use(queue) => driver.queue = *queue,
         Instruction::StartWorkers => {
             for role in consumer_roles(driver.queue) {
@@ -58,6 +59,10 @@ fn follow(driver: &mut Driver<'_>, instruction: &Instruction) -> Result<(), Stri
             }
         }
         Instruction::Outage(is_in_outage) => driver.cluster.workload.set_outage(*is_in_outage),
+        #[cfg(test)]
+        Instruction::Panic(machine) => {
+            driver.cluster.nodes[*machine].spawn::<(), _>(|_| async { panic!("as planned") });
+        }
     }
     Ok(())
 }

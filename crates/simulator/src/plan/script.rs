@@ -7,6 +7,7 @@
 mod acks;
 mod clocks;
 mod conversions;
+mod crashes;
 mod dead_letters;
 mod failed_writes;
 mod failures;
@@ -52,12 +53,17 @@ pub(crate) enum Instruction {
     /// The same, for at most this time.
     ExpectWithin(Duration, Condition),
     Wait(Duration),
+    /// Waits until the cluster is healthy, so that the earlier faults excuse nothing that follows.
+    Recover,
     /// The following acts and conditions concern this queue.
     Use(Queue),
     /// Starts the consumers that the queue has in a seed. They connect to random nodes, again and again.
     StartWorkers,
     /// Begins or ends the outage of a failing queue's workers.
     Outage(bool),
+    /// A task of this machine panics.
+    #[cfg(test)]
+    Panic(Machine),
 }
 
 /// A state that a script expects. Numbers are exact, and events count from the start of the run.
@@ -126,7 +132,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    fn new(name: &'static str, queue: Queue, instructions: &[Instruction]) -> Self {
+    pub(crate) fn new(name: &'static str, queue: Queue, instructions: &[Instruction]) -> Self {
         Self {
             name,
             queue,
@@ -172,6 +178,7 @@ pub(crate) fn all() -> Vec<Script> {
         acks::all(),
         clocks::all(),
         conversions::all(),
+        crashes::all(),
         dead_letters::all(),
         failed_writes::all(),
         failures::all(),

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use broker_core::queue::RemovalReason;
 
-use super::{FIRST, History, again};
-use crate::checks::{Setup, judge};
+use super::{FIRST, History, again, judge_with};
+
 use crate::history::Step::{Acked, Answered, Committed, Committing, Exhausted, Forwarding};
 use crate::history::{Answer, Check, CopyStep, Event, Place, Request};
 use crate::pipeline::{
     Action, Entrance, Hop, Pipeline, Publishing, Setting, Site, Stage, StageKind,
 };
 use crate::queues::{LENGTH_LIMIT, Queue};
+use crate::role::Role;
 
 const LAST: Queue = Queue::Stage(1);
 
@@ -43,15 +44,7 @@ fn arrived() -> History {
 }
 
 fn violated(pipeline: &Pipeline, history: &History) -> Vec<Check> {
-    let (group_size, pipeline) = (3, Some(pipeline));
-    let verdict = judge(
-        &history.records,
-        Setup {
-            group_size,
-            pipeline,
-        },
-        true,
-    );
+    let verdict = judge_with(&history.records, Some(pipeline), true);
     Vec::from_iter(verdict.violations.iter().map(|own| own.check))
 }
 
@@ -183,17 +176,17 @@ fn a_fault_explains_a_second_copy_only_on_the_node_of_a_queue_a_client_or_a_link
 #[test]
 fn a_drain_explains_a_second_copy_only_if_it_closes_a_worker() {
     let plain = pipeline(Hop::Shovel, &[]);
-    let again_after_closing = |role: &str| {
+    let again_after_closing = |role: fn(Queue) -> Role| {
         let connected = Event::Connected {
             connection: 9,
             node: 4,
-            role: format!("{role} of {}", Queue::Stage(0).name()),
+            role: role(Queue::Stage(0)),
         };
         let history = arrived().then(connected).then(Event::ClosedByOperator(9));
         violated(&plain, &history.wait(1).steps(3, 1, &[FIRST, Acked]))
     };
-    assert_eq!(again_after_closing("worker"), []);
-    assert_eq!(again_after_closing("consumer"), [Check::Duplicate]);
+    assert_eq!(again_after_closing(Role::Worker), []);
+    assert_eq!(again_after_closing(Role::Consumer), [Check::Duplicate]);
 }
 
 #[test]
