@@ -135,7 +135,7 @@ impl<C: ContentHandle> Load<C> {
     fn requeue(&mut self) {
         self.dispatch();
         self.perform();
-        self.settle(Settlement::Requeue(ReturnCause::Nack));
+        self.settle(Settlement::requeue(ReturnCause::Nack));
         self.perform();
     }
 }

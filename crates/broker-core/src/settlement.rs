@@ -10,7 +10,14 @@ pub enum Settlement {
     /// The client rejected the message without requeue. It is dead-lettered or dropped.
     Discard(DiscardCause),
     /// The message goes back to its queue.
-    Requeue(ReturnCause),
+    Requeue(Requeue),
+}
+
+impl Settlement {
+    /// Returns a requeue that is not excused.
+    pub const fn requeue(cause: ReturnCause) -> Self {
+        Self::Requeue(cause.excused_if(false))
+    }
 }
 
 /// The method that discarded a delivery. A reject counts as a failure, and a nack does not.
@@ -39,8 +46,8 @@ pub enum ReturnCause {
     ConnectionLost,
     /// The node of its connection cannot be reached.
     NodeDown,
-    /// The broker ended the delivery for a reason of its own, such as back-pressure, a drain, an
-    /// orderly stop or the timeout of another delivery. It never counts towards the delivery limit.
+    /// The broker or an operator has ended the delivery, or another node has excused its requeue. It
+    /// never counts towards the delivery limit.
     Broker,
 }
 

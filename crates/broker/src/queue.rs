@@ -60,8 +60,8 @@ use std::sync::atomic::AtomicBool;
 
 use broker_core::metadata::{GroupId, QueueDeleteReason, QueueId, QueueRecord};
 use broker_core::queue::{
-    ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine,
-    ReturnCause, Settlement, TimedOut,
+    ChannelId, DispatchBudget, DispatchEnd, Effects, EntryId, QueueCounts, QueueMachine, Requeue,
+    Settlement, TimedOut,
 };
 use broker_core::settings::{QueueKind, QueueSettings};
 use broker_core::{ExchangeName, Millis, QueueName, Timestamp, VhostName};
@@ -469,7 +469,7 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         deliveries: impl Iterator<Item = (EntryId, u32)>,
-        cause: ReturnCause,
+        cause: Requeue,
         deferred: &mut Deferred,
     ) {
         self.with_machine(context, deferred, |machine, now, effects| {

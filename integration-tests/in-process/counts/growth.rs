@@ -68,7 +68,7 @@ fn requeue_storm(messages: u64, kind: QueueKind) {
     counted(&mut || {
         for _ in 0..REQUEUES {
             for (holder, entry) in std::mem::take(&mut harness.held).into_iter().rev() {
-                harness.settle(holder, &[entry], Settlement::Requeue(ReturnCause::Nack));
+                harness.settle(holder, &[entry], Settlement::requeue(ReturnCause::Nack));
             }
             harness.dispatch();
         }
@@ -88,7 +88,7 @@ fn outage(messages: u64) {
     harness.dispatch();
     counted(&mut || {
         for (holder, entry) in std::mem::take(&mut harness.held) {
-            harness.settle(holder, &[entry], Settlement::Requeue(ReturnCause::Nack));
+            harness.settle(holder, &[entry], Settlement::requeue(ReturnCause::Nack));
             harness.dispatch();
         }
     });
@@ -148,7 +148,7 @@ fn add_and_remove_consumers(consumers: u64, single_active_consumer: bool) {
         for number in 0..consumers / 2 {
             assert!(queue.remove_consumer(now, ConsumerId(number), &mut out));
         }
-        queue.detach(now, holder, ReturnCause::ChannelClosed, &mut out);
+        queue.detach(now, holder, ReturnCause::ChannelClosed.into(), &mut out);
     });
     assert_eq!(queue.counts().consumers, 0);
 }

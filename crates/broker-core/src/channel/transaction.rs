@@ -163,7 +163,7 @@ mod tests {
             .expect("room");
         transaction.publish("b").expect("room");
         unacked.settle(0, true, &mut resolved).expect("out");
-        let requeue = Settlement::Requeue(crate::queue::ReturnCause::Nack);
+        let requeue = Settlement::requeue(crate::queue::ReturnCause::Nack);
         transaction.settle(requeue, &mut resolved).expect("room");
 
         let parts = transaction.commit();

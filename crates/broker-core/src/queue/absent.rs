@@ -8,7 +8,7 @@ use super::entry::{ChannelId, EntryId};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::table::TablePosition;
-use crate::settlement::ReturnCause;
+use crate::settlement::Requeue;
 use crate::time::Timestamp;
 
 /// No client's channel has this id.
@@ -43,11 +43,11 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     /// Requeues what no channel has taken, and lets any consumer become active.
-    pub fn release_absent(&mut self, now: Timestamp, cause: ReturnCause, out: &mut Effects<C>) {
+    pub fn release_absent(&mut self, now: Timestamp, requeue: Requeue, out: &mut Effects<C>) {
         if std::mem::take(&mut self.awaits_active) && self.rules.single_active {
             self.elect(out);
         }
-        self.detach(now, ABSENT, cause, out);
+        self.detach(now, ABSENT, requeue, out);
     }
 
     pub(super) fn is_held_for_absent(&self, place: TablePosition) -> bool {

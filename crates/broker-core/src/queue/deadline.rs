@@ -326,7 +326,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.time_out_slot(now, at, &mut work, out);
         }
         self.next_timeout = self.earliest_timeout();
-        self.after_settle(now, Settlement::Requeue(ReturnCause::Timeout), out);
+        self.after_settle(now, Settlement::requeue(ReturnCause::Timeout), out);
     }
 
     fn time_out_slot(&mut self, now: Timestamp, at: u32, work: &mut u32, out: &mut Effects<C>) {

@@ -10,7 +10,7 @@ use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
 use crate::settings::QueueKind;
-use crate::settlement::{ReturnCause, Settlement};
+use crate::settlement::{Requeue, ReturnCause, Settlement};
 use crate::time::Timestamp;
 
 impl<C: ContentHandle> QueueMachine<C> {
@@ -118,10 +118,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         deliveries: impl Iterator<Item = (EntryId, u32)>,
-        cause: ReturnCause,
+        requeue: Requeue,
         out: &mut Effects<C>,
     ) {
-        let counts = verdict::counts(&self.rules, cause.into());
+        let counts = verdict::counts(&self.rules, requeue);
         let (mut requeues, mut known) = (Vec::new(), FxHashSet::default());
         for (id, acquired_count) in deliveries {
             self.end_superseded(id, |_| true);
@@ -138,10 +138,10 @@ impl<C: ContentHandle> QueueMachine<C> {
                 && known.insert(id)
             {
                 message.acquired_count = message.acquired_count.max(acquired_count);
-                requeues.push((place, cause.into()));
+                requeues.push((place, requeue));
             }
         }
-        if cause.is_loss() {
+        if requeue.cause.is_loss() {
             self.requeue_ended(now, &requeues, out);
             self.isolate_suspects(now);
         } else {
@@ -149,7 +149,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 self.requeue_among(now, requeue, (verdict::Company::Alone, 0), out);
             }
         }
-        self.after_settle(now, Settlement::Requeue(cause), out);
+        self.after_settle(now, Settlement::Requeue(requeue), out);
     }
 }
 
@@ -202,7 +202,7 @@ mod tests {
         cause: ReturnCause,
     ) -> (u32, u32) {
         let deliveries = [(EntryId(id), acquired); 2].into_iter();
-        machine.requeue_after_failover(Timestamp(2), deliveries, cause, &mut Vec::new());
+        machine.requeue_after_failover(Timestamp(2), deliveries, cause.into(), &mut Vec::new());
         let entry = machine.entry(EntryId(id)).expect("it is within the limit");
         (entry.delivery_count, entry.acquired_count)
     }

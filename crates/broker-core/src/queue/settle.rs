@@ -54,10 +54,12 @@ impl<C: ContentHandle> QueueMachine<C> {
                     self.discard(now, place, cause, out);
                     1
                 }),
-                Settlement::Requeue(cause) => self.find_unacked(channel, *id).map(|(place, _)| {
-                    self.requeue(now, (place, cause.into()), out);
-                    1
-                }),
+                Settlement::Requeue(requeue) => {
+                    self.find_unacked(channel, *id).map(|(place, _)| {
+                        self.requeue(now, (place, requeue), out);
+                        1
+                    })
+                }
             };
             match done {
                 Some(count) => settled += count as u32,

@@ -288,7 +288,7 @@ mod tests {
                         held.extend(fetched.map(|own| own.delivery.entry));
                     }
                     2 | 3 => {
-                        let requeue = Settlement::Requeue(ReturnCause::Nack);
+                        let requeue = Settlement::requeue(ReturnCause::Nack);
                         let how = if step == 2 { Settlement::Ack } else { requeue };
                         queue.settle(NOW, CHANNEL, held.pop().as_slice(), how, &mut out);
                     }

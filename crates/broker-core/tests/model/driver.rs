@@ -338,7 +338,7 @@ impl Play {
         }
         self.naive.closing.remove(&holder);
         self.queue
-            .detach(self.naive.now, holder, cause, &mut self.out);
+            .detach(self.naive.now, holder, cause.into(), &mut self.out);
         self.judge(&Call::Detach(holder, cause));
         let left = self
             .naive
@@ -384,7 +384,7 @@ impl Play {
                 let causes = [ReturnCause::Nack, ReturnCause::Reject, ReturnCause::Recover];
                 let cause = causes[usize::from(other) - 4];
                 (
-                    Settlement::Requeue(cause),
+                    Settlement::requeue(cause),
                     Call::Requeue(right.clone(), cause),
                 )
             }

@@ -59,7 +59,7 @@ fn op() -> impl Strategy<Value = Op> {
     );
     let how = prop_oneof![
         6 => Just(Settlement::Ack),
-        3 => Just(Settlement::Requeue(ReturnCause::Reject)),
+        3 => Just(Settlement::requeue(ReturnCause::Reject)),
         1 => Just(Settlement::Discard(DiscardCause::Reject)),
     ];
     prop_oneof![

@@ -9,41 +9,34 @@
 
 use std::sync::atomic::Ordering;
 
-use broker_core::queue::ReturnCause;
+use broker_core::queue::{Requeue, ReturnCause};
 
 use super::Engine;
 use crate::client::channel_state::ChannelState;
 use crate::client::connection_state::ConnectionState;
 
 impl Engine {
-    /// Returns the cause to report for a requeue from this connection.
-    pub(crate) fn return_cause(
-        &self,
-        connection: &ConnectionState,
-        cause: ReturnCause,
-    ) -> ReturnCause {
+    /// Describes a requeue from this connection.
+    pub(crate) fn requeue_of(&self, connection: &ConnectionState, cause: ReturnCause) -> Requeue {
         let is_explicit = matches!(
             cause,
             ReturnCause::Nack | ReturnCause::Reject | ReturnCause::Recover
         );
-        if connection.is_under_back_pressure() || connection.claims_to_be_link && !is_explicit {
-            ReturnCause::Broker
-        } else {
-            cause
-        }
+        let is_link = connection.claims_to_be_link && !is_explicit;
+        cause.excused_if(is_link || connection.is_under_back_pressure())
     }
 
-    /// Returns the cause to report for the requeues of a channel that closes. A timeout has counted
-    /// against one delivery, and does not count against the others, in any queue.
-    pub(super) fn close_cause(&self, channel: &ChannelState, cause: ReturnCause) -> ReturnCause {
+    /// Describes the requeues of a channel that closes. A timeout has counted against one delivery,
+    /// and does not count against the others, in any queue.
+    pub(super) fn close_cause(&self, channel: &ChannelState, cause: ReturnCause) -> Requeue {
         if channel.facts.has_timed_out.load(Ordering::Acquire) {
-            ReturnCause::Broker
+            cause.excused_if(true)
         } else if channel.connection.is_lost.load(Ordering::Acquire)
             && cause == ReturnCause::ChannelClosed
         {
-            self.return_cause(&channel.connection, ReturnCause::ConnectionLost)
+            self.requeue_of(&channel.connection, ReturnCause::ConnectionLost)
         } else {
-            self.return_cause(&channel.connection, cause)
+            self.requeue_of(&channel.connection, cause)
         }
     }
 

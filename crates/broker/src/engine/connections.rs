@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ConsumerId, EntryId, ReturnCause};
+use broker_core::queue::{ConsumerId, EntryId, Requeue, ReturnCause};
 use rustc_hash::FxHashMap;
 
 use super::{Engine, PendingDeletion};
@@ -44,7 +44,7 @@ impl Engine {
     pub(super) fn detach_now(
         &self,
         channel: &Arc<ChannelState>,
-        cause: ReturnCause,
+        cause: Requeue,
     ) -> Vec<PendingDeletion> {
         channel.end_hold(&self.context.flow, |queue, keeps_parked| {
             // A deleted queue has already unblocked its channels.

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use broker_core::metadata::{ConnectionId, MetadataChange, QueueDeleteReason, QueueId};
-use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, QueueCounts, Requeue};
 use cluster::{NodeId, ReplicaGroup};
 use storage::ReplayedRecord;
 
@@ -46,13 +46,13 @@ pub(crate) trait ClusterHooks: Send + Sync {
 
     /// Keeps the requeues that a channel's close causes in a replicated queue, for a change of its
     /// leader. Call before `forget_channel`.
-    fn buffer_close(&self, queue: &Queue, channel: ChannelId, held: &[EntryId], cause: ReturnCause);
+    fn buffer_close(&self, queue: &Queue, channel: ChannelId, held: &[EntryId], cause: Requeue);
 
     /// Forgets the consumers that a closing channel has on a queue.
     fn forget_channel(&self, queue: &Queue, channel: ChannelId);
 
     /// Notifies the queue's leader that a channel has closed.
-    fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause);
+    fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: Requeue);
 
     /// Tells the queue's leader that the broker is blocking the client of a channel.
     fn mark_blocked_remote(&self, queue: &Queue, channel: ChannelId);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use broker_core::channel::PublishOutcome;
 use broker_core::metadata::{GroupId, QueueId};
-use broker_core::queue::{ArrivalRules, ChannelId, ConsumerId, EntryId, Pause, ReturnCause};
+use broker_core::queue::{ArrivalRules, ChannelId, ConsumerId, EntryId, Pause, Requeue};
 use broker_core::settings::QueueSettings;
 use storage::StorageError;
 
@@ -126,7 +126,7 @@ impl Engine {
         &self,
         queue: &Arc<Queue>,
         channel: ChannelId,
-        cause: ReturnCause,
+        cause: Requeue,
         deferred: &mut Deferred,
     ) {
         match &queue.role {

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use amqp::Table;
 use broker_core::queue::{
-    ChannelId, Consumer, ConsumerId, Pause, QueueError, ReturnCause, Settlement,
+    ChannelId, Consumer, ConsumerId, Pause, QueueError, Requeue, ReturnCause, Settlement,
 };
 use broker_core::time::Stopwatch;
 use broker_core::{ConsumerTag, Timestamp};
@@ -251,7 +251,7 @@ impl Queue {
             .and_then(|own| machine.unacked_of(own).zip(machine.channel_of(own)));
         let removed = machine.remove_consumer(now, consumer, effects);
         if let Some((entries, channel)) = unreceived.filter(|(entries, _)| !entries.is_empty()) {
-            let back = Settlement::Requeue(ReturnCause::Broker);
+            let back = Settlement::requeue(ReturnCause::Broker);
             machine.settle(now, channel, &entries, back, effects);
         }
         state.clients.remove_consumer(consumer);
@@ -266,7 +266,7 @@ impl Queue {
         self: &Arc<Self>,
         context: &QueueContext,
         channel: ChannelId,
-        cause: ReturnCause,
+        cause: Requeue,
         deferred: &mut Deferred,
     ) {
         let Some(mut state) = self.lock() else {

@@ -129,7 +129,7 @@ impl Queue {
                 let kept: BTreeSet<EntryId> = held.iter().copied().collect();
                 let given = given.into_iter();
                 let unclaimed: Vec<EntryId> = given.filter(|entry| !kept.contains(entry)).collect();
-                let back = Settlement::Requeue(ReturnCause::NodeDown);
+                let back = Settlement::requeue(ReturnCause::NodeDown);
                 machine.settle(now, channel.id, &unclaimed, back, effects);
                 machine.resume(id, Pause::from_bits(u8::MAX));
                 machine.pause(id, consumer.paused);
@@ -196,11 +196,7 @@ impl Queue {
         context: &QueueContext,
         deferred: &mut Deferred,
     ) {
-        let cause = if context.leads_by_transfer(self.driver) {
-            ReturnCause::Broker
-        } else {
-            ReturnCause::ConnectionLost
-        };
+        let cause = ReturnCause::ConnectionLost.excused_if(context.leads_by_transfer(self.driver));
         self.with_machine(context, deferred, |machine, now, effects| {
             machine.release_absent(now, cause, effects);
         });

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::metadata::{ConnectionId, MetadataChange, QueueDeleteReason, QueueId};
-use broker_core::queue::{
-    ChannelId, ConsumerId, EntryId, Pause, QueueCounts, ReturnCause, TimedOut,
-};
+use broker_core::queue::{ChannelId, ConsumerId, EntryId, Pause, QueueCounts, Requeue, TimedOut};
 use cluster::{NodeId, ReplicaGroup};
 use storage::ReplayedRecord;
 
@@ -64,13 +62,7 @@ impl ClusterHooks for Replication {
         self.leader_client.pause_remote_consumers(connection);
     }
 
-    fn buffer_close(
-        &self,
-        queue: &Queue,
-        channel: ChannelId,
-        held: &[EntryId],
-        cause: ReturnCause,
-    ) {
+    fn buffer_close(&self, queue: &Queue, channel: ChannelId, held: &[EntryId], cause: Requeue) {
         self.leader_client.buffer_close(queue, channel, held, cause);
     }
 
@@ -78,7 +70,7 @@ impl ClusterHooks for Replication {
         self.leader_client.forget_channel(queue, channel);
     }
 
-    fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: ReturnCause) {
+    fn detach_remote(&self, queue: &Queue, channel: ChannelId, cause: Requeue) {
         self.leader_client.detach_remote(queue, channel, cause);
     }
 

@@ -96,7 +96,7 @@ impl GetRequest {
             queue: self.queue,
             channel_id: self.channel_id,
             entries: vec![*entry],
-            how: WireSettlement::of(Settlement::Requeue(ReturnCause::NodeDown)),
+            how: WireSettlement::of(Settlement::requeue(ReturnCause::NodeDown)),
         })
     }
 }

@@ -11,7 +11,7 @@ use crate::queue::table::TablePosition;
 use crate::queue::unacked::UnackedList;
 use crate::queue::{ABSENT, CONSUMERS_PER_QUEUE_MAX, QUORUM_UNLIMITED_PREFETCH};
 use crate::settings::QueueKind;
-use crate::settlement::{ReturnCause, Settlement};
+use crate::settlement::{Requeue, ReturnCause, Settlement};
 use crate::time::Timestamp;
 
 impl<C: ContentHandle> QueueMachine<C> {
@@ -272,7 +272,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         channel: ChannelId,
-        cause: ReturnCause,
+        requeue: Requeue,
         out: &mut Effects<C>,
     ) {
         self.end_all_superseded(|holder| holder == channel);
@@ -281,7 +281,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         if leases.is_empty() {
             return;
         }
-        let mut timed_out = Vec::new();
+        let (cause, mut timed_out) = (requeue.cause, Vec::new());
         for at in &leases {
             match self.slots.get(*at).role {
                 SlotRole::Consumer(_) => self.last_used = self.last_used.max(now),
@@ -296,7 +296,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             let is_for_timeout = cause == ReturnCause::Timeout || timed_out.contains(&at);
             requeues.extend(self.unacked_positions(at).into_iter().map(|place| {
                 let is_exempt = is_for_timeout && self.is_exempt_from_timeout(place);
-                (place, cause.excused_if(is_exempt))
+                (place, cause.excused_if(requeue.is_excused || is_exempt))
             }));
         }
         self.keep_rejects(channel, out);
@@ -312,7 +312,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         for at in self.slots.of_channel(channel) {
             self.slots.remove_if_idle(at);
         }
-        self.after_settle(now, Settlement::Requeue(cause), out);
+        self.after_settle(now, Settlement::Requeue(requeue), out);
     }
 
     pub(in crate::queue) fn unacked_positions(&self, at: u32) -> Vec<TablePosition> {

@@ -43,7 +43,7 @@ fn call() -> impl Strategy<Value = Call> {
     let budget = (1u32..400, prop_oneof![Just(u64::MAX), 1u64..500]);
     let how = prop_oneof![
         5 => Just(Settlement::Ack),
-        1 => Just(Settlement::Requeue(ReturnCause::Nack))
+        1 => Just(Settlement::requeue(ReturnCause::Nack))
     ];
     prop_oneof![
         4 => (0u32..300, 0u8..2, prop::option::weighted(0.2, 0u64..30))

@@ -98,7 +98,7 @@ fn messages_that_pass_a_stuck_delivery_leave_no_memory_behind() {
         settle(
             &mut queue,
             &ids[..10],
-            Settlement::Requeue(ReturnCause::Nack),
+            Settlement::requeue(ReturnCause::Nack),
         );
         let again = deliver_all(&mut queue);
         settle(&mut queue, &ids[10..], Settlement::Ack);

@@ -132,8 +132,8 @@ fn play(case: &Case, seed: u64) -> u64 {
         let how = match choice {
             0..3 => Settlement::Ack,
             3 => Settlement::Discard(DiscardCause::Nack),
-            4..7 => Settlement::Requeue(ReturnCause::Reject),
-            _ => Settlement::Requeue(ReturnCause::Nack),
+            4..7 => Settlement::requeue(ReturnCause::Reject),
+            _ => Settlement::requeue(ReturnCause::Nack),
         };
         for side in [&mut plain, &mut ruled] {
             if choice >= 35 || held.is_empty() {
@@ -141,7 +141,8 @@ fn play(case: &Case, seed: u64) -> u64 {
             } else if choice == 34 && case.consumers == 1 {
                 side.advance(1_000);
                 let (lost, cause) = (ChannelId(channel), ReturnCause::ConnectionLost);
-                side.queue.detach(side.now, lost, cause, &mut side.out);
+                side.queue
+                    .detach(side.now, lost, cause.into(), &mut side.out);
                 side.consume(channel + 1, case.prefetch);
             } else {
                 side.settle(held[chance as usize % held.len()], how);

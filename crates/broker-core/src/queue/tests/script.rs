@@ -171,10 +171,10 @@ impl ScriptRunner {
                 self.queue.set_byte_credit(bytes);
             }
             "ack" => self.settle(rest, Settlement::Ack),
-            "nack" => self.settle(rest, Settlement::Requeue(ReturnCause::Nack)),
-            "reject" => self.settle(rest, Settlement::Requeue(ReturnCause::Reject)),
-            "recover" => self.settle(rest, Settlement::Requeue(ReturnCause::Recover)),
-            "broker-requeue" => self.settle(rest, Settlement::Requeue(ReturnCause::Broker)),
+            "nack" => self.settle(rest, Settlement::requeue(ReturnCause::Nack)),
+            "reject" => self.settle(rest, Settlement::requeue(ReturnCause::Reject)),
+            "recover" => self.settle(rest, Settlement::requeue(ReturnCause::Recover)),
+            "broker-requeue" => self.settle(rest, Settlement::requeue(ReturnCause::Broker)),
             "discard" => self.settle(rest, Settlement::Discard(DiscardCause::Reject)),
             "nack-discard" => self.settle(rest, Settlement::Discard(DiscardCause::Nack)),
             "acked-before" => self.settled_before(rest, Settlement::Ack),
@@ -433,7 +433,8 @@ impl ScriptRunner {
 
     fn detach(&mut self, channel: &str, cause: ReturnCause) {
         let channel = self.channel(channel);
-        self.queue.detach(self.now, channel, cause, &mut self.out);
+        self.queue
+            .detach(self.now, channel, cause.into(), &mut self.out);
     }
 
     fn settle(&mut self, names: &[&str], how: Settlement) {

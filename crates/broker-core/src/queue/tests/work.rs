@@ -252,7 +252,7 @@ fn a_replicated_group_awaits_the_commit_of_a_dead_letter_once() {
     };
     for how in [
         Settlement::Discard(DiscardCause::Reject),
-        Settlement::Requeue(ReturnCause::ConnectionLost),
+        Settlement::requeue(ReturnCause::ConnectionLost),
     ] {
         let mut queue = QueueMachine::new(QueueKind::Quorum, &settings, NOW);
         for id in 1..=2 {

@@ -348,7 +348,7 @@ impl Run {
             self.queue.stop_deliveries(ChannelId(channel.id));
         }
         for channel in &channels {
-            (self.queue).detach(self.now, ChannelId(channel.id), cause, &mut self.out);
+            (self.queue).detach(self.now, ChannelId(channel.id), cause.into(), &mut self.out);
         }
         self.dispatch();
     }
@@ -366,7 +366,7 @@ impl Run {
     }
 
     fn requeue(&mut self, channel: u64, jobs: &[EntryId], cause: ReturnCause) {
-        self.settle(channel, jobs, Settlement::Requeue(cause));
+        self.settle(channel, jobs, Settlement::requeue(cause));
     }
 
     fn settle(&mut self, channel: u64, jobs: &[EntryId], how: Settlement) {

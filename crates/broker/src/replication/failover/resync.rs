@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use broker_core::metadata::{GroupId, QueueId};
-use broker_core::queue::{ChannelId, EntryId, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, EntryId, Requeue, Settlement};
 use cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -180,7 +180,7 @@ pub(in crate::replication) fn apply_replayed_requeues(
     queue: QueueId,
     entries: &[EntryId],
     acquired_counts: &[u32],
-    cause: ReturnCause,
+    cause: Requeue,
 ) {
     if let Some(queue) = engine.context.queue(queue) {
         let deliveries = entries.iter().copied().zip(acquired_counts.iter().copied());

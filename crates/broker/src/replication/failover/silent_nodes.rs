@@ -133,7 +133,7 @@ impl Failover {
                 queue.detach(
                     self.local.context(),
                     channel,
-                    ReturnCause::NodeDown,
+                    ReturnCause::NodeDown.into(),
                     deferred,
                 )
             });

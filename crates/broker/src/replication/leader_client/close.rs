@@ -3,7 +3,7 @@
 //! The leader that is told of the close may be dead, and its successor would keep the channel's
 //! deliveries for the clients of the silent node. So they are buffered as requeues.
 
-use broker_core::queue::{ChannelId, EntryId, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, EntryId, Requeue, Settlement};
 
 use super::LeaderClient;
 use super::settlements::ChannelSettlement;
@@ -17,7 +17,7 @@ impl LeaderClient {
         queue: &Queue,
         channel: ChannelId,
         held: &[EntryId],
-        cause: ReturnCause,
+        cause: Requeue,
     ) {
         let group = queue.driver.group();
         let leader = group.and_then(|group| self.local.group_leader(group));

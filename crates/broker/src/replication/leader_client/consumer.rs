@@ -15,9 +15,7 @@ use std::time::Duration;
 
 use amqp::Table;
 use broker_core::metadata::{ConnectionId, QueueId};
-use broker_core::queue::{
-    ChannelId, Consumer, ConsumerId, EntryId, Pause, QueueError, ReturnCause,
-};
+use broker_core::queue::{ChannelId, Consumer, ConsumerId, EntryId, Pause, QueueError, Requeue};
 use cluster::NodeId;
 use tokio::time::{Instant, sleep};
 
@@ -464,7 +462,7 @@ impl LeaderClient {
 
         queue: &Queue,
         channel: ChannelId,
-        cause: ReturnCause,
+        cause: Requeue,
     ) {
         let leaders = match self.local.queue_leader(queue) {
             Leader::Remote(node) => vec![node],

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use broker_core::metadata::{GroupId, QueueId};
-use broker_core::queue::{EntryId, ReturnCause, Settlement};
+use broker_core::queue::{EntryId, Requeue, Settlement};
 use cluster::NodeId;
 use tokio::time::Instant;
 
@@ -108,7 +108,7 @@ impl LeaderClient {
         queue: QueueId,
         entries: &[EntryId],
         acquired_counts: Vec<u32>,
-        cause: ReturnCause,
+        cause: Requeue,
     ) {
         if leader == self.local.me() {
             apply_replayed_requeues(&self.local.engine, queue, entries, &acquired_counts, cause);

@@ -54,7 +54,7 @@ pub(in crate::replication) fn detach_if_closed(
         return;
     }
     let mut deferred = Deferred::default();
-    let cause = ReturnCause::ChannelClosed;
+    let cause = ReturnCause::ChannelClosed.into();
     engine.detach_from(queue, channel.id, cause, &mut deferred);
     engine.run_deferred(queue, deferred);
 }

@@ -1,6 +1,6 @@
 //! Conversions between the types of `protocol` and the broker's own types.
 
-use broker_core::queue::{Consumer, DiscardCause, QueueError, ReturnCause, Settlement};
+use broker_core::queue::{Consumer, DiscardCause, QueueError, Requeue, ReturnCause, Settlement};
 use bytes::Bytes;
 
 use super::key::WireKey;
@@ -48,8 +48,10 @@ impl WireSettlement {
 }
 
 impl WireCause {
-    pub(in crate::replication) fn of(cause: ReturnCause) -> Self {
-        match cause {
+    /// The protocol has no room for the cause of an excused requeue.
+    pub(in crate::replication) fn of(requeue: Requeue) -> Self {
+        match requeue.cause {
+            _ if requeue.is_excused => Self::Broker,
             ReturnCause::Nack => Self::Nack,
             ReturnCause::Reject => Self::Reject,
             ReturnCause::Recover => Self::Recover,
@@ -60,8 +62,8 @@ impl WireCause {
         }
     }
 
-    pub(in crate::replication) fn cause(self) -> ReturnCause {
-        match self {
+    pub(in crate::replication) fn cause(self) -> Requeue {
+        Requeue::from(match self {
             Self::Nack => ReturnCause::Nack,
             Self::Reject => ReturnCause::Reject,
             Self::Recover => ReturnCause::Recover,
@@ -69,7 +71,7 @@ impl WireCause {
             Self::ConnectionLost => ReturnCause::ConnectionLost,
             Self::Timeout => ReturnCause::Timeout,
             Self::Broker => ReturnCause::Broker,
-        }
+        })
     }
 }
 

@@ -206,7 +206,7 @@ impl RemoteChannels {
         self.for_each_queue_of(engine, node, |queue, channels| {
             for channel in channels {
                 let mut deferred = Deferred::default();
-                engine.detach_from(queue, *channel, ReturnCause::NodeDown, &mut deferred);
+                engine.detach_from(queue, *channel, ReturnCause::NodeDown.into(), &mut deferred);
                 // This node may be the one that is cut off, and the consumers may come back.
                 if let Some(why) = deferred.delete_reason.take() {
                     proxy.deletions.postpone_deletion(queue, why);

@@ -48,7 +48,7 @@ impl Channel {
                 let queue = context.queue(*id);
                 queue.is_none_or(|queue| queue.admission.awaits_acks_of(context, *id, connection))
             });
-            let void = Settlement::Requeue(ReturnCause::Broker);
+            let void = Settlement::requeue(ReturnCause::Broker);
             // Read before the deliveries, because a barrier fails before it is lifted.
             let lifted_up_to = connection.ack_barriers.lifted_up_to();
             let mut deliveries = self.state.deliveries.lock();

@@ -190,7 +190,7 @@ impl Channel {
         let how = if moved {
             Settlement::Ack
         } else {
-            Settlement::Requeue(ReturnCause::Broker)
+            Settlement::requeue(ReturnCause::Broker)
         };
         let mut entries = Vec::from_iter(entries.iter().copied().map(EntryId));
         if !moved && let Some(source) = self.node.context().queue(queue) {

@@ -40,7 +40,7 @@ impl Channel {
     /// The tag is unknown or already settled.
     pub fn nack(&mut self, tag: u64, multiple: bool, requeue: bool) -> Result<(), Refusal> {
         let how = if requeue && multiple && self.state.connection.claims_to_be_link {
-            Settlement::Requeue(ReturnCause::Broker)
+            Settlement::Requeue(ReturnCause::Nack.excused_if(true))
         } else if requeue {
             self.requeue_for(ReturnCause::Nack)
         } else {
@@ -54,7 +54,7 @@ impl Channel {
     /// # Errors
     /// The tag is unknown or already settled.
     pub fn put_back(&mut self, tag: u64) -> Result<(), Refusal> {
-        self.settle(once((tag, false)), Settlement::Requeue(ReturnCause::Broker))
+        self.settle(once((tag, false)), Settlement::requeue(ReturnCause::Broker))
     }
 
     /// Handles `basic.reject`.
@@ -93,7 +93,7 @@ impl Channel {
     }
 
     fn requeue_for(&self, cause: ReturnCause) -> Settlement {
-        Settlement::Requeue(self.node.engine.return_cause(&self.state.connection, cause))
+        Settlement::Requeue(self.node.engine.requeue_of(&self.state.connection, cause))
     }
 
     fn settle(

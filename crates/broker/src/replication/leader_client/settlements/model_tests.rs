@@ -11,7 +11,7 @@ const GROUP: GroupId = GroupId(1);
 const QUEUE: QueueId = QueueId(7);
 const CHANNEL: ChannelId = ChannelId(1);
 const FIRST: NodeId = NodeId(1);
-const REQUEUE: Settlement = Settlement::Requeue(ReturnCause::Nack);
+const REQUEUE: Settlement = Settlement::requeue(ReturnCause::Nack);
 
 #[derive(Clone, Copy, Debug)]
 enum Event {

@@ -181,7 +181,7 @@ fn a_requeue_waits_for_the_last_reattach_of_its_own_channel() {
             channel,
             entries: vec![EntryId(4)],
             acquired_counts: vec![0],
-            how: Settlement::Requeue(broker_core::queue::ReturnCause::NodeDown),
+            how: Settlement::requeue(broker_core::queue::ReturnCause::NodeDown),
         };
         settled.buffer_close(requeue, None);
         sent_count(&settled, LEADER)
