@@ -1,5 +1,7 @@
 //! Settling deliveries. The module `requeue` has the rules for those that go back.
 
+use rustc_hash::FxHashSet;
+
 use super::consumer::round_robin::RoundRobin;
 use super::consumer::slots::ConsumerSlots;
 use super::counts::Amount;
@@ -14,7 +16,7 @@ use super::unacked::UnackedDelivery;
 use crate::dead_letter::{Attempt, AttemptOutcome, DeathReason};
 use crate::push_in_place;
 use crate::settings::QueueKind;
-use crate::settlement::{DiscardCause, Settlement};
+use crate::settlement::{DiscardCause, Requeue, ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
 
 impl<C: ContentHandle> QueueMachine<C> {
@@ -39,6 +41,11 @@ impl<C: ContentHandle> QueueMachine<C> {
         how: Settlement,
         out: &mut Effects<C>,
     ) -> u32 {
+        if let Settlement::Requeue(requeue) = how
+            && requeue.cause == ReturnCause::ChannelClosed
+        {
+            return self.requeue_before_close(now, (channel, ids), requeue, out);
+        }
         let (mut settled, mut rest) = (0, ids);
         while let Some(id) = rest.first() {
             let done = match how {
@@ -75,6 +82,26 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         self.after_settle(now, how, out);
         settled
+    }
+
+    /// Requeues what a closing channel gives up while it waits for its deferred acks.
+    #[cold]
+    fn requeue_before_close(
+        &mut self,
+        now: Timestamp,
+        (channel, ids): (ChannelId, &[EntryId]),
+        requeue: Requeue,
+        out: &mut Effects<C>,
+    ) -> u32 {
+        let mut known = FxHashSet::default();
+        let ids = ids.iter().filter(|id| known.insert(**id));
+        let held = ids.filter_map(|id| Some((self.find_unacked(channel, *id)?.0, requeue)));
+        let held = Vec::from_iter(held);
+        self.keep_rejects(channel, out);
+        self.requeue_ended(now, &held, out);
+        self.isolate_suspects(now);
+        self.after_settle(now, Settlement::Requeue(requeue), out);
+        held.len() as u32
     }
 
     /// Applies settlements that clients sent to an earlier leader, which failed before logging

@@ -174,6 +174,7 @@ impl ScriptRunner {
             "nack" => self.settle(rest, Settlement::requeue(ReturnCause::Nack)),
             "reject" => self.settle(rest, Settlement::requeue(ReturnCause::Reject)),
             "recover" => self.settle(rest, Settlement::requeue(ReturnCause::Recover)),
+            "closing" => self.settle(rest, Settlement::requeue(ReturnCause::ChannelClosed)),
             "broker-requeue" => self.settle(rest, Settlement::requeue(ReturnCause::Broker)),
             "discard" => self.settle(rest, Settlement::Discard(DiscardCause::Reject)),
             "nack-discard" => self.settle(rest, Settlement::Discard(DiscardCause::Nack)),

@@ -113,6 +113,20 @@ fn there_are_none_without_company_at_a_limit_of_zero_or_after_the_crash_of_a_nod
 }
 
 #[test]
+fn a_channel_that_requeues_ahead_of_its_close_leaves_suspects_too() {
+    check(
+        "
+        queue quorum delivery-limit=1
+        publish a b delivered=1 acquired=1
+        consumer c1
+        cancel c1
+        closing a b => a^ b^
+        consumer c2 => c2:a*(2,2)
+        ",
+    );
+}
+
+#[test]
 fn a_single_active_consumer_loses_the_oldest_at_once() {
     check(
         "
