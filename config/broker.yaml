@@ -549,16 +549,17 @@ quorum:
   # How often a message can be requeued: a number or unlimited. After that it is dead-lettered,
   # so that it cannot crash consumers forever. Scope: shared.
   delivery_limit: 20
-  # What counts towards delivery_limit. returns: every nack, reject, recover, lost connection and
-  # timeout. failures: only rejects and lost connections, as in RabbitMQ 4.3. Scope: shared.
-  delivery_limit_counts: returns
+  # What counts towards a delivery limit. returns: every nack, reject, recover, lost connection and
+  # timeout. failures: only rejects and lost connections, as in RabbitMQ 4.3. null: like returns,
+  # but nacks and recovers count only towards a limit that you have set. Scope: shared.
+  delivery_limit_counts: null
   # What happens to a message that exceeded its delivery limit and is then dead-lettered back to
   # the same queue, as in a retry loop. keep: it is enqueued again. drop: it is dropped as a
   # dead-letter cycle, as in RabbitMQ. Scope: shared.
   delivery_limit_cycles: keep
-  # Whether a failure counts towards delivery_limit only if its message is singled out, and a queue
-  # slows down when everything fails. With false, every requeue counts and is delivered again at
-  # once, as in RabbitMQ. Scope: shared.
+  # Whether an endless loop of requeues is slowed, and the messages that a crash takes beyond their
+  # delivery limit are tried one at a time. With false, neither happens, as in RabbitMQ.
+  # Scope: shared.
   isolate_poison_messages: true
   # The guarantee for dead letters. at-most-once: one that no target takes is not published again.
   # at-least-once: kept by the source queue until every target has confirmed them. Scope: shared.

@@ -52,6 +52,45 @@ fn every_listed_difference_names_a_test_of_this_suite() {
     }
 }
 
+#[test]
+fn a_nack_counts_only_if_the_user_has_set_a_limit_or_asked_for_it() {
+    own_broker(|| {
+        let unset = QueueSpec::quorum("q");
+        let with = |key: &str, value: Value| QueueSpec::quorum("q").argument(key, value);
+        let returns = "quorum.delivery_limit_counts=returns";
+        for (settings, queue, count) in [
+            (&[][..], &unset, None),
+            (&[], &with("x-delivery-limit", Value::I32(-1)), None),
+            (&[], &with("x-delivery-limit", Value::I32(20)), Some(1)),
+            (
+                &[],
+                &with("x-delivery-limit-counts", "returns".into()),
+                Some(1),
+            ),
+            (&["quorum.delivery_limit=5"], &unset, Some(1)),
+            (&[returns], &unset, Some(1)),
+            (
+                &[returns],
+                &with("x-delivery-limit", Value::I32(-1)),
+                Some(1),
+            ),
+        ] {
+            let broker = BrokerProcess::start_with(settings);
+            let channel = broker.channel();
+            channel.declare(queue);
+            channel.put("q", "job");
+            channel.requeue(&channel.get_soon("q"));
+            let again = channel.get_soon("q");
+            let seen = again.properties.get("x-delivery-count");
+            assert_eq!(
+                seen.and_then(Value::as_integer),
+                count,
+                "{settings:?} {queue:?}"
+            );
+        }
+    });
+}
+
 // Our own default: every requeue counts towards a delivery limit that is set.
 #[test]
 fn by_default_every_requeue_counts_towards_a_set_delivery_limit() {

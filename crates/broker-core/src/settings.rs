@@ -477,6 +477,9 @@ pub struct QuorumDefaults {
     /// Whether [`QueueSettings::isolate_poison_messages`] is off by default.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub counts_plainly: bool,
+    /// Whether the user has chosen [`DeliveryLimitCounts::Returns`]. See [`QueueSettings::ignores_nacks`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_chosen_returns: bool,
     /// See [`QueueSettings::default_prefetch`]. This also applies to classic queues and streams.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_prefetch: Option<u16>,
@@ -508,6 +511,7 @@ impl Default for QuorumDefaults {
             classic_queues_ignore_timeout: false,
             classic_queues_ignore_retry: false,
             counts_plainly: false,
+            has_chosen_returns: false,
             default_prefetch: None,
             max_prefetch: None,
         }
@@ -535,8 +539,9 @@ impl QueueSettings {
             },
             QueueKind::Quorum => Self {
                 delivery_limit: defaults.delivery_limit,
-                ignores_nacks: (defaults.delivery_limit)
-                    .is_none_or(|limit| limit == DELIVERY_LIMIT_DEFAULT),
+                ignores_nacks: !defaults.has_chosen_returns
+                    && (defaults.delivery_limit)
+                        .is_none_or(|limit| limit == DELIVERY_LIMIT_DEFAULT),
                 isolate_poison_messages: !defaults.counts_plainly,
                 consumer_timeout_ms: defaults.consumer_timeout_ms,
                 dead_letter_strategy: defaults.dead_letter_strategy,

@@ -258,8 +258,8 @@ pub(crate) fn quorum_defaults(settings: &Settings) -> core::QuorumDefaults {
     core::QuorumDefaults {
         delivery_limit: quorum.delivery_limit.limit(),
         delivery_limit_counts: match quorum.delivery_limit_counts {
-            DeliveryLimitCounts::Returns => core::DeliveryLimitCounts::Returns,
-            DeliveryLimitCounts::Failures => core::DeliveryLimitCounts::Failures,
+            None | Some(DeliveryLimitCounts::Returns) => core::DeliveryLimitCounts::Returns,
+            Some(DeliveryLimitCounts::Failures) => core::DeliveryLimitCounts::Failures,
         },
         consumer_timeout_ms: quorum.consumer_timeout.as_ms(),
         consumer_timeout_action: match quorum.consumer_timeout_action {
@@ -269,6 +269,7 @@ pub(crate) fn quorum_defaults(settings: &Settings) -> core::QuorumDefaults {
         },
         default_dead_letter_queue: quorum.default_dead_letter_queue,
         classic_queues_ignore_timeout: !quorum.consumer_timeout_in_classic_queues,
+        has_chosen_returns: quorum.delivery_limit_counts == Some(DeliveryLimitCounts::Returns),
         counts_plainly: !quorum.isolate_poison_messages,
         classic_queues_ignore_retry: !quorum.delayed_retry_in_classic_queues,
         dead_letter_strategy: match quorum.dead_letter_strategy {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::DeliveryLimitCounts;
 use crate::key_path::KeyPath;
 use crate::layer;
 use crate::sections::Settings;
@@ -34,6 +35,9 @@ pub fn shared_values(settings: &Settings) -> BTreeMap<String, String> {
     // Nodes agree if the same users are local, whether or not they are listed.
     let mut settings = settings.clone();
     settings.auth.loopback_users = Some(settings.auth.local_users());
+    // Release 0.6.0 has this word for its default.
+    let counts = &mut settings.quorum.delivery_limit_counts;
+    counts.get_or_insert(DeliveryLimitCounts::Returns);
     let Ok(tree) = serde_yaml::to_value(settings) else {
         return BTreeMap::new();
     };

@@ -456,11 +456,11 @@ pub struct Quorum {
     pub delayed_retry_in_classic_queues: bool,
     /// How often a message can be requeued before it is dead-lettered or dropped.
     pub delivery_limit: CountLimit,
-    /// Which requeues count towards `delivery_limit`.
-    pub delivery_limit_counts: DeliveryLimitCounts,
+    /// Which requeues count towards `delivery_limit`. With `None`, nacks do only if a limit is set.
+    pub delivery_limit_counts: Option<DeliveryLimitCounts>,
     /// What happens to a dead letter that returns to a queue after exceeding its delivery limit.
     pub delivery_limit_cycles: DeliveryLimitCycles,
-    /// Whether a failure counts only against a message that is singled out.
+    /// Whether an endless loop is slowed, and the messages of a crash are tried apart at their limit.
     pub isolate_poison_messages: bool,
     /// The delivery guarantee for dead letters.
     pub dead_letter_strategy: DeadLetterStrategy,
@@ -691,7 +691,7 @@ impl Default for Quorum {
             consumer_timeout_in_classic_queues: true,
             delayed_retry_in_classic_queues: true,
             delivery_limit: CountLimit::AtMost(20),
-            delivery_limit_counts: DeliveryLimitCounts::Returns,
+            delivery_limit_counts: None,
             delivery_limit_cycles: DeliveryLimitCycles::Keep,
             isolate_poison_messages: true,
             dead_letter_strategy: DeadLetterStrategy::AtMostOnce,

@@ -101,9 +101,11 @@ fn removes_more(before: &QueueSettings, after: &QueueSettings) -> bool {
         .into_iter()
         .zip(removal_limits(after));
     let deduplication = |own: &QueueSettings| own.work.as_ref()?.deduplication.clone();
-    let counts_more = after.delivery_limit.is_some()
-        && before.delivery_limit_counts == DeliveryLimitCounts::Failures
-        && after.delivery_limit_counts == DeliveryLimitCounts::Returns;
+    let counted = |own: &QueueSettings| {
+        let counts_timeouts = own.delivery_limit_counts == DeliveryLimitCounts::Returns;
+        (counts_timeouts, counts_timeouts && !own.ignores_nacks)
+    };
+    let counts_more = after.delivery_limit.is_some() && counted(after) > counted(before);
     let abandons_dead_letters = before.dead_letter_strategy == DeadLetterStrategy::AtLeastOnce
         && after.dead_letter_strategy == DeadLetterStrategy::AtMostOnce;
     limits.any(is_lowered)
@@ -210,6 +212,7 @@ mod tests {
             (|s| s.expires_ms = Some(1), "read q", ""),
             (|s| s.delivery_limit = Some(0), "read q", ""),
             (|s| s.delivery_limit_counts = DeliveryLimitCounts::Failures, "", "read q"),
+            (|s| s.ignores_nacks = true, "", "read q"),
             (|s| s.consumer_timeout_ms = Some(1), "read q", ""),
             (|s| s.hold_timeout_ms = Some(1), "read q", ""),
             (|s| s.dead_letter_strategy = DeadLetterStrategy::AtLeastOnce, "", "read q"),

@@ -6,7 +6,8 @@ use crate::policy_value::PolicyValue;
 use crate::refusal::ArgumentError;
 use crate::settings::QueueKind::{self, Classic, Quorum, Stream};
 use crate::settings::{
-    FILTER_BYTES_RANGE, INITIAL_OFFSET_MAX, QueueSettings, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
+    DeliveryLimitCounts, FILTER_BYTES_RANGE, INITIAL_OFFSET_MAX, QueueSettings,
+    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
 };
 use crate::work_queue::{
     DEDUPLICATION_WINDOW_MAX_MS, DeduplicationSettings, DeliveryRate, GroupSettings, KeySource,
@@ -281,21 +282,24 @@ table! {
     DELIVERY_LIMIT_COUNTS = Setting {
         key: "delivery-limit-counts",
         section: Section::Failures,
-        description: "Whether all returns or only failures count towards delivery-limit",
-        default: "`returns`",
+        description: "Whether all requeues or only rejects and lost channels count towards delivery-limit. If it is not set, all count, but nacks only towards a limit that you have set",
+        default: "`quorum.delivery_limit_counts`",
         values: choice(&["returns", "failures"]),
         policy: Some(PolicyKey {
             noun: "delivery-limit-counts value",
             ..POLICY_KEY
         }),
         argument: argument("x-delivery-limit-counts", QUORUM, Check::Values),
-        current: Some(|s| s.delivery_limit_counts.name().into()),
+        current: Some(|s| match s.delivery_limit_counts {
+            DeliveryLimitCounts::Returns if s.ignores_nacks => PolicyValue::Null,
+            counts => counts.name().into(),
+        }),
         ..SETTING
     };
     ISOLATE_POISON_MESSAGES = Setting {
         key: "isolate-poison-messages",
         section: Section::Failures,
-        description: "Whether a failure counts only against a message that is singled out, and the queue slows down when everything fails",
+        description: "Whether an endless loop of requeues is slowed, and the messages that a crash takes beyond delivery-limit are tried one at a time",
         default: "`quorum.isolate_poison_messages`",
         values: Values::Bool,
         policy: Some(PolicyKey {

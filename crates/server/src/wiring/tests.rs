@@ -529,6 +529,8 @@ fn quorum_settings_are_wired() {
     let counts = |value| defaults("quorum.delivery_limit_counts", value).delivery_limit_counts;
     assert_eq!(counts("returns"), core::DeliveryLimitCounts::Returns);
     assert_eq!(counts("failures"), core::DeliveryLimitCounts::Failures);
+    assert!(defaults("quorum.delivery_limit_counts", "returns").has_chosen_returns);
+    assert!(!defaults("quorum.delivery_limit", "5").has_chosen_returns);
 }
 
 #[test]

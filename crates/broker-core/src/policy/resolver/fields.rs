@@ -303,6 +303,7 @@ impl Resolver<'_> {
         let is_limit = |value: &PolicyValue| value.as_integer().is_some();
         let counts = self.inputs.winner(rows::DELIVERY_LIMIT_COUNTS, is_word);
         counts.is_none()
+            && !self.inputs.defaults.has_chosen_returns
             && match self.inputs.winner(rows::DELIVERY_LIMIT, is_limit) {
                 Some((limit, _)) => unsigned(&limit).is_none(),
                 None => by_default || is_buffer(self.inputs.arguments),
