@@ -166,8 +166,11 @@ impl<'a> SetWriter<'a> {
         let frame_body = self.offset + FRAME_HEADER_BYTES as u64;
         let offset = frame_body + self.body.len() as u64 + ENTRY_HEADER_BYTES;
         self.entry(kind, len, store.0, covered);
-        self.body.extend_from_slice(blob);
-        self.close_full_frame()?;
+        if self.body.len() + blob.len() < FRAME_BYTES {
+            self.body.extend_from_slice(blob);
+        } else {
+            self.frame(0, blob)?;
+        }
         Ok(BlobLocation {
             covered,
             offset,
@@ -199,7 +202,7 @@ impl<'a> SetWriter<'a> {
     /// Writes the remaining entries as the last frame, without syncing. Returns the offset of the
     /// next set.
     pub(super) fn finish(mut self) -> Result<u64> {
-        self.frame(FLAG_LAST)?;
+        self.frame(FLAG_LAST, &[])?;
         Ok(self.offset)
     }
 
@@ -214,28 +217,31 @@ impl<'a> SetWriter<'a> {
         if self.body.len() < FRAME_BYTES {
             return Ok(());
         }
-        self.frame(0)
+        self.frame(0, &[])
     }
 
-    fn frame(&mut self, flags: u32) -> Result<()> {
+    /// Writes the collected entries, and `tail` after them. That can be very large, so it is not copied.
+    fn frame(&mut self, flags: u32, tail: &[u8]) -> Result<()> {
+        let body_bytes = self.body.len() + tail.len();
         let mut header = Vec::with_capacity(FRAME_HEADER_BYTES);
         header.extend_from_slice(&[0; 4]);
-        let len = u32::try_from(self.body.len()).unwrap_or(u32::MAX);
+        let len = u32::try_from(body_bytes).unwrap_or(u32::MAX);
         header.extend_from_slice(&len.to_le_bytes());
         header.extend_from_slice(&flags.to_le_bytes());
         header.extend_from_slice(&FRAME_MARK.to_le_bytes());
         header.extend_from_slice(&self.offset.to_le_bytes());
         header.extend_from_slice(&self.set_start.to_le_bytes());
         let (crc, summed) = header.split_at_mut(4);
-        let sum = crc32c_append(crc32c(summed), &self.body);
+        let sum = crc32c_append(crc32c_append(crc32c(summed), &self.body), tail);
         crc.copy_from_slice(&sum.to_le_bytes());
-        let end = self.offset + (header.len() + self.body.len()) as u64;
+        let end = self.offset + (header.len() + body_bytes) as u64;
         let next = end.next_multiple_of(ALIGNMENT);
         let padding = [0; ALIGNMENT as usize];
         let padding = padding.get(..(next - end) as usize).unwrap_or_default();
         let mut parts = [
             IoSlice::new(&header),
             IoSlice::new(&self.body),
+            IoSlice::new(tail),
             IoSlice::new(padding),
         ];
         write_all_at(self.file, &mut parts, self.offset).during("write", self.path)?;
