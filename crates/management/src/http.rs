@@ -3,6 +3,7 @@
 //! [`raw_body`] reads the bytes of a request within the memory budget, and [`json_body`] parses
 //! them for handlers. [`response_guard`] keeps a reservation until the response has been written.
 
+mod charged_json;
 pub(crate) mod compression;
 pub(crate) mod connections;
 pub(crate) mod cross_origin;

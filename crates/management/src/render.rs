@@ -30,7 +30,7 @@ pub(crate) use queue_activity::{queue_publisher, wait_times};
 pub(crate) use settings::{explained_settings, origin as setting_origin, queue_details};
 pub(crate) use stream::named_offset;
 pub(crate) use topology::{
-    QueueDetail, binding, exchange, implicit_binding, properties_key, queue, queue_state, vhost,
+    QueueDetail, binding, exchange, properties_key, queue, queue_state, vhost,
 };
 pub(crate) use usage::node_usage;
 

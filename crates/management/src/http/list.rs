@@ -15,8 +15,10 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use crate::error::{ApiError, Result};
+use crate::http::charged_json;
 use crate::http::flags::boolean_of_text;
 use crate::http::name_filter::NameFilter;
+use crate::state::memory_budget::Reservation;
 
 /// The page size if the query does not give one.
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -25,6 +27,8 @@ const PAGE_SIZE_DEFAULT: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
 /// The maximum number of `filter` parameters.
 const FIELD_FILTERS_MAX: usize = 8;
+/// Texts are sorted by so many of their first bytes.
+const SORTED_BYTES_MAX: usize = 512;
 /// The fields that `name` searches in the lists that RabbitMQ never paginates.
 const NAME_FIELDS: [&str; 10] = [
     "name",
@@ -40,8 +44,14 @@ const NAME_FIELDS: [&str; 10] = [
 ];
 
 /// The parameters of a request's query string.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ListQuery(Vec<(String, String)>);
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct ListQuery {
+    pairs: Vec<(String, String)>,
+    /// What a list is charged to. A query that another node has sent has none.
+    #[serde(skip)]
+    memory: Option<Reservation>,
+}
 
 impl<S: Send + Sync> FromRequestParts<S> for ListQuery {
     type Rejection = ApiError;
@@ -49,7 +59,10 @@ impl<S: Send + Sync> FromRequestParts<S> for ListQuery {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self> {
         let query = Query::<Vec<(String, String)>>::from_request_parts(parts, state).await;
         match query {
-            Ok(Query(pairs)) => Ok(Self(pairs)),
+            Ok(Query(pairs)) => {
+                let memory = parts.extensions.get().cloned();
+                Ok(Self { pairs, memory })
+            }
             Err(rejection) => Err(ApiError::bad_request(rejection.body_text())),
         }
     }
@@ -57,14 +70,14 @@ impl<S: Send + Sync> FromRequestParts<S> for ListQuery {
 
 impl ListQuery {
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0
+        self.pairs
             .iter()
             .find(|(name, _)| name == key)
             .map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn all<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
-        self.0
+        self.pairs
             .iter()
             .filter(move |(name, _)| name == key)
             .map(|(_, value)| value.as_str())
@@ -75,7 +88,7 @@ impl ListQuery {
     // rabbitmq: connections and channels of one vhost
     pub(crate) fn without_page(mut self) -> Self {
         if !self.is_on("paged") {
-            self.0.retain(|(name, _)| name != "page");
+            self.pairs.retain(|(name, _)| name != "page");
         }
         self
     }
@@ -101,7 +114,7 @@ impl ListQuery {
     }
 
     pub(crate) fn pairs(&self) -> &[(String, String)] {
-        &self.0
+        &self.pairs
     }
 
     /// Responds with the rows, filtered, sorted and paginated as requested. `rows` must be in the
@@ -187,7 +200,9 @@ impl ListQuery {
             rows.retain(|row| is_written_as(field_of(row, field), wanted));
         }
         if let Some(field) = self.sort_field() {
-            let keyed = rows.into_iter().map(|row| (field_of(&row, field), row));
+            let keyed = rows
+                .into_iter()
+                .map(|row| (field_of(&row, field).map(sort_key), row));
             let mut keyed: Vec<(Option<Value>, T)> = keyed.collect();
             keyed.sort_by(|(one, _), (other, _)| compare(one.as_ref(), other.as_ref()));
             rows = keyed.into_iter().map(|(_, row)| row).collect();
@@ -207,7 +222,7 @@ impl ListQuery {
         });
         let items: Vec<LazyRow<'_, T>> = items.collect();
         let Some(paging) = paging else {
-            return Ok(Json(items).into_response());
+            return Ok(self.json(&items));
         };
         let page = Page {
             filtered_count: rows.len(),
@@ -218,7 +233,14 @@ impl ListQuery {
             page_size: paging.size,
             total_count: total,
         };
-        Ok(Json(page).into_response())
+        Ok(self.json(&page))
+    }
+
+    fn json(&self, list: &impl Serialize) -> Response {
+        match &self.memory {
+            Some(memory) => charged_json::respond(memory, list),
+            None => Json(list).into_response(),
+        }
     }
 
     fn sort_field(&self) -> Option<&str> {
@@ -409,6 +431,17 @@ fn is_written_as(value: Option<Value>, text: &str) -> bool {
     match value.unwrap_or_default() {
         Value::String(own) => own == text,
         other => serde_json::from_str::<Value>(text).is_ok_and(|wanted| wanted == other),
+    }
+}
+
+/// Returns what [`compare`] needs of a value, because one is kept for each row.
+fn sort_key(value: Value) -> Value {
+    match value {
+        Value::String(text) if text.len() > SORTED_BYTES_MAX => {
+            text[..text.floor_char_boundary(SORTED_BYTES_MAX)].into()
+        }
+        Value::Array(_) | Value::Object(_) => Value::Array(Vec::new()),
+        other => other,
     }
 }
 

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{ApiError, Result};
+use crate::http::charged_json::GivenUp;
 use crate::http::response_guard::with_guard;
 use crate::state::Api;
 use crate::state::memory_budget::Reservation;
@@ -154,7 +155,16 @@ pub(crate) async fn enforce_budget(
         request_bytes_max: api.memory().request_bytes_max(),
         check: None,
     });
-    let response = next.run(Request::from_parts(parts, Body::empty())).await;
+    let run = |parts: Parts| next.clone().run(Request::from_parts(parts, Body::empty()));
+    let repetition = is_repeatable.then(|| parts.clone());
+    let mut response = run(parts).await;
+    // Long lists that have competed for the memory take turns instead.
+    if let Some(parts) = repetition
+        && response.extensions().get::<GivenUp>().is_some()
+        && memory.resize(usize::MAX).await.is_ok()
+    {
+        response = run(parts).await;
+    }
     let unread = unread.lock().take();
     // A chunked body has no known size. If it stayed unread, closing the socket would reset the
     // connection and cut the response short.

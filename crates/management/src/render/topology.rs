@@ -9,7 +9,7 @@ use broker_core::metadata::{self, ExchangeRecord, Metadata, QueueRecord};
 use broker_core::queue::QueueCounts;
 use broker_core::settings::QueueKind;
 use broker_core::unknown_arguments::{self, UnknownArgument};
-use broker_core::{QueueName, Timestamp, UserName, VhostName};
+use broker_core::{Timestamp, UserName, VhostName};
 use management_api::{
     Binding, Exchange, Queue, QueueCountsOnly, QueueFigures, Vhost, VhostMetadata,
 };
@@ -338,19 +338,6 @@ pub(crate) fn binding(vhost: &VhostName, binding: &metadata::Binding) -> Binding
         routing_key: binding.key.to_string(),
         arguments: table(&binding.arguments),
         properties_key: properties_key(&binding.key, &binding.arguments),
-    }
-}
-
-/// Renders the implicit binding from the default exchange to a queue.
-pub(crate) fn implicit_binding(vhost: &VhostName, queue: &QueueName) -> Binding {
-    Binding {
-        source: String::new(),
-        vhost: vhost.to_string(),
-        destination: queue.to_string(),
-        destination_type: "queue".to_owned(),
-        routing_key: queue.to_string(),
-        arguments: json!({}),
-        properties_key: properties_key(queue.as_str(), &amqp::Table::default()),
     }
 }
 

@@ -10,6 +10,7 @@ use broker_core::permission::Operation;
 use broker_core::refusal::Permission;
 use broker_core::{ExchangeName, QueueName, Refusal, VhostName};
 use management_api::{Binding, encoded};
+use serde::{Serialize, Serializer};
 
 use super::RouteTable;
 use crate::access::Caller;
@@ -40,8 +41,21 @@ pub(super) fn paths() -> RouteTable {
         )
 }
 
+/// A binding in a list. It is rendered when it is serialized, so that a list has no second copy of all
+/// arguments.
+pub(super) struct BindingRow {
+    vhost: VhostName,
+    binding: Arc<StoredBinding>,
+}
+
+impl Serialize for BindingRow {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        render::binding(&self.vhost, &self.binding).serialize(serializer)
+    }
+}
+
 /// Returns all bindings of a vhost: the default exchange's implicit ones first, then by source.
-fn all(vhost: &Vhost) -> Vec<Binding> {
+fn all(vhost: &Vhost) -> Vec<BindingRow> {
     let mut rows = from_exchange(vhost, "");
     let mut sources: Vec<&str> = vhost
         .exchanges()
@@ -55,40 +69,53 @@ fn all(vhost: &Vhost) -> Vec<Binding> {
 }
 
 /// Returns the bindings that have this exchange as their source.
-pub(super) fn from_exchange(vhost: &Vhost, exchange: &str) -> Vec<Binding> {
+pub(super) fn from_exchange(vhost: &Vhost, exchange: &str) -> Vec<BindingRow> {
     if exchange.is_empty() {
         let mut queues: Vec<&QueueName> = vhost.queues().map(|record| &record.name).collect();
         queues.sort_unstable();
-        let implicit = queues.into_iter();
-        return implicit
-            .map(|queue| render::implicit_binding(vhost.name(), queue))
-            .collect();
+        return rows_of(vhost, queues.into_iter().map(implicit_binding));
     }
-    let bindings = vhost.bindings_from(exchange);
-    bindings
-        .iter()
-        .map(|binding| render::binding(vhost.name(), binding))
-        .collect()
+    rows_of(vhost, vhost.bindings_from(exchange))
 }
 
 /// Returns the bindings to a queue or an exchange, with the implicit default binding first.
-pub(super) fn to_destination(vhost: &Vhost, destination: &Destination) -> Vec<Binding> {
+pub(super) fn to_destination(vhost: &Vhost, destination: &Destination) -> Vec<BindingRow> {
     let implicit = match destination {
         Destination::Queue(queue) if vhost.queue(queue.as_str()).is_some() => {
-            Some(render::implicit_binding(vhost.name(), queue))
+            Some(implicit_binding(queue))
         }
         _ => None,
     };
-    let bindings = vhost.bindings_to(destination);
-    let bound = bindings
-        .iter()
-        .map(|binding| render::binding(vhost.name(), binding));
-    implicit.into_iter().chain(bound).collect()
+    rows_of(
+        vhost,
+        implicit.into_iter().chain(vhost.bindings_to(destination)),
+    )
+}
+
+/// Returns the binding from the default exchange to a queue, which is not stored.
+fn implicit_binding(queue: &QueueName) -> Arc<StoredBinding> {
+    Arc::new(StoredBinding {
+        source: ExchangeName::new(""),
+        destination: Destination::Queue(queue.clone()),
+        key: queue.as_str().into(),
+        arguments: amqp::Table::new(),
+    })
+}
+
+fn rows_of(
+    vhost: &Vhost,
+    bindings: impl IntoIterator<Item = Arc<StoredBinding>>,
+) -> Vec<BindingRow> {
+    let row = |binding| BindingRow {
+        vhost: vhost.name().clone(),
+        binding,
+    };
+    bindings.into_iter().map(row).collect()
 }
 
 async fn list(caller: Caller, query: ListQuery, State(api): State<Api>) -> Result<Response> {
     run_blocking(move || {
-        let rows: Vec<Binding> = {
+        let rows: Vec<BindingRow> = {
             let metadata = api.broker().metadata();
             let vhosts = metadata.vhosts();
             let seen = vhosts.filter(|vhost| caller.can_access_vhost(&metadata, vhost.name()));
@@ -139,9 +166,9 @@ impl BindingEndpoints {
     }
 
     /// Returns the bindings from the source to the destination.
-    fn bindings(&self, vhost: &Vhost) -> Vec<Binding> {
+    fn bindings(&self, vhost: &Vhost) -> Vec<BindingRow> {
         let mut rows = to_destination(vhost, &self.destination);
-        rows.retain(|binding| binding.source == self.source.as_str());
+        rows.retain(|row| row.binding.source == self.source);
         rows
     }
 
@@ -245,8 +272,10 @@ async fn one(
     let found = if ends.source.as_str().is_empty() {
         // The bindings of the default exchange are not stored.
         let names = candidate_keys(&key);
-        let mut implicit = ends.bindings(vhost).into_iter();
-        implicit.find(|binding| names.contains(&binding.properties_key))
+        let implicit = ends.bindings(vhost).into_iter();
+        implicit
+            .map(|row| render::binding(&row.vhost, &row.binding))
+            .find(|binding| names.contains(&binding.properties_key))
     } else {
         let stored = ends.find(vhost, &key);
         stored.map(|binding| render::binding(&ends.vhost, &binding))

@@ -18,7 +18,7 @@ const BYTES_MAX: u64 = 512 << 20;
 const EXEMPT_BYTES: usize = 64 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct MemoryBudget {
     /// One permit for each byte.
     free: Arc<Semaphore>,
@@ -54,7 +54,7 @@ impl MemoryBudget {
 }
 
 /// One request's share of the budget. It is freed when the last clone is dropped.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct Reservation {
     budget: MemoryBudget,
     permit: Arc<Mutex<Option<OwnedSemaphorePermit>>>,
@@ -83,6 +83,16 @@ impl Reservation {
         }
         *permit = Some(more);
         true
+    }
+
+    /// Like [`Reservation::try_resize`], but keeps a larger reservation.
+    pub(crate) fn try_cover(&self, bytes: usize) -> bool {
+        let held = self
+            .permit
+            .lock()
+            .as_ref()
+            .map_or(0, OwnedSemaphorePermit::num_permits);
+        self.try_resize(bytes.max(held))
     }
 
     /// Resizes the reservation to `bytes`, waiting if necessary. It holds no memory while it waits,

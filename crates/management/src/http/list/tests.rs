@@ -3,12 +3,13 @@ use axum::body::to_bytes;
 use super::*;
 
 fn query(pairs: &[(&str, &str)]) -> ListQuery {
-    ListQuery(
-        pairs
+    ListQuery {
+        pairs: pairs
             .iter()
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
             .collect(),
-    )
+        memory: None,
+    }
 }
 
 async fn list(pairs: &[(&str, &str)], names: &[&str]) -> Result<Value> {
