@@ -12,6 +12,7 @@ mod hostile_memory;
 mod in_flight;
 mod largest;
 mod many_clients;
+mod object_memory;
 mod pairs;
 mod signals;
 mod unconfirmed;

@@ -80,8 +80,8 @@ pub use event::{MetadataEvent, MetadataOutcome};
 pub use event_exchange::EVENT_EXCHANGE;
 pub use exchange_bindings::Exchange;
 pub use features::Feature;
-pub(crate) use file_objects::keep_last_reconfigurations;
 pub use file_objects::{BindingId, FILE_REVISIONS_PREFIX, FileChanges, FileObject, FileOwner};
+pub(crate) use file_objects::{keep_last_reconfigurations, thin_reconfigurations};
 pub use file_policies::{ObjectPlan, PolicyDifference, PolicyPlan, ValuePlan};
 pub use file_sets::{EntryState, SetChanges, SetEntry, SetFiles, SetId, SetName};
 pub use group_demand::GroupDemand;
@@ -113,6 +113,7 @@ use self::group_demand::QueuesByGroup;
 use self::migrate::UpgradedRules;
 use crate::dead_letter::DefaultQueueLimits;
 use crate::names::{ExchangeName, NAME_BYTES_MAX, UserName, VhostName};
+use crate::object_memory::Size;
 use crate::policy_value::PolicyValue;
 use crate::refusal::{Refusal, Result};
 use crate::settings::{DeliveryLimitCycles, QueueKind, QueueSettings, QuorumDefaults};
@@ -168,7 +169,7 @@ pub struct Metadata {
     /// The number of bindings in all vhosts.
     binding_count: usize,
     /// The estimated memory of the queues, exchanges and bindings in all vhosts.
-    topology_bytes: u64,
+    topology_size: Size,
     /// The id of the next queue or delay store.
     next_queue_id: u64,
     /// The sequence number of the next binding.

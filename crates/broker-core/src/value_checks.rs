@@ -12,6 +12,7 @@ use crate::arguments::{MAX_CONSUMERS, MAX_WAIT, check_positive, initial_offset};
 use crate::federation;
 use crate::metadata::{Metadata, MetadataChange};
 use crate::names::VhostName;
+use crate::object_memory::check_policy_texts;
 use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};
@@ -143,6 +144,7 @@ pub fn check_policy(policy: &PolicyForm) -> Result<()> {
 /// # Errors
 /// `InvalidPolicy`.
 pub fn check_request(metadata: &Metadata, change: &MetadataChange) -> Result<()> {
+    check_policy_texts(metadata, change)?;
     check_new_max_age(metadata, change)?;
     check_federation_keys(change)
 }
@@ -273,6 +275,7 @@ fn contains(term: &PolicyValue, test: fn(&PolicyValue) -> bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object_memory::check_policy_texts;
     use crate::policy::{ApplyTo, PolicyScope};
 
     #[test]

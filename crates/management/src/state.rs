@@ -241,6 +241,7 @@ impl Api {
     /// Applies a metadata change through the broker, and converts a refusal to an API error.
     pub(crate) async fn apply(&self, change: MetadataChange) -> Result<MetadataOutcome> {
         value_checks::check_request(&self.broker().metadata(), &change)?;
+        self.broker().check_new_parameter(&change)?;
         Ok(self.broker().apply(&change).await?)
     }
 

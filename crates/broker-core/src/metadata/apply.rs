@@ -6,7 +6,7 @@ use super::queue::QueueLimits;
 use super::reconfigure::ChangedPolicies;
 use super::{
     ClusterDefaults, DefaultQueueSettings, Metadata, MetadataChange, MetadataOutcome, Parameter,
-    UserRecord, binding, exchange, keep_last_reconfigurations, limits,
+    UserRecord, binding, exchange, keep_last_reconfigurations, limits, thin_reconfigurations,
 };
 use crate::names::UserName;
 use crate::refusal::Result;
@@ -246,8 +246,10 @@ impl Metadata {
         author: Option<&UserName>,
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
+        let mut kept = 0;
         for part in parts {
             self.dispatch_change(part, author, events)?;
+            thin_reconfigurations(events, &mut kept);
         }
         keep_last_reconfigurations(events);
         Ok(())

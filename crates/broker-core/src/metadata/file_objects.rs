@@ -373,6 +373,15 @@ pub(crate) fn keep_last_reconfigurations(events: &mut Vec<MetadataEvent>) {
     events.reverse();
 }
 
+/// Calls [`keep_last_reconfigurations`] if the events have doubled since it left `kept` of them. Each
+/// policy of a compound change can otherwise add a copy of every queue.
+pub(crate) fn thin_reconfigurations(events: &mut Vec<MetadataEvent>, kept: &mut usize) {
+    if events.len() > 2 * *kept {
+        keep_last_reconfigurations(events);
+        *kept = events.len();
+    }
+}
+
 /// Stores a map as a list of pairs, because the keys of a JSON object must be strings.
 pub(super) mod as_pairs {
     use std::collections::BTreeMap;

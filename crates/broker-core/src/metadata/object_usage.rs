@@ -2,14 +2,13 @@
 
 use super::binding::BindingRequest;
 use super::{Binding, Metadata, MetadataChange};
-use crate::accounting::release;
 use crate::names::VhostName;
-use crate::object_memory::{ObjectKind, SharedUsage, sizes};
+use crate::object_memory::{ObjectKind, SharedUsage, Size, sizes};
 
 impl Binding {
-    pub(super) fn estimated_bytes(&self) -> u64 {
-        let names = self.source.as_str().len() + self.destination.name().len();
-        sizes::binding(names + self.key.len(), &self.arguments)
+    pub(super) fn size(&self) -> Size {
+        let texts = [self.source.as_str(), self.destination.name(), &*self.key];
+        sizes::binding(&texts, &self.arguments)
     }
 }
 
@@ -21,9 +20,42 @@ impl Metadata {
             .get(vhost)
             .map(|found| found.objects)
             .unwrap_or_default();
-        let mut other_bytes = self.topology_bytes;
-        release(&mut other_bytes, own.total_bytes());
-        SharedUsage { own, other_bytes }
+        let others = self.topology_size.saturating_sub(own.total());
+        SharedUsage { own, others }
+    }
+
+    /// Returns the size of the queues, exchanges and bindings of all vhosts.
+    pub fn topology_size(&self) -> Size {
+        self.topology_size
+    }
+
+    /// Returns the [`Size::large_bytes`] of all parameters, with a pass over them.
+    pub fn large_parameter_bytes(&self) -> u64 {
+        let of_vhosts = self.vhosts().flat_map(|vhost| vhost.parameters());
+        let values = of_vhosts.map(|parameter| &parameter.value);
+        let values = values.chain(self.global_parameters.values());
+        values.map(sizes::large_parameter).sum()
+    }
+
+    /// Returns the [`Size::large_bytes`] that a change would add to the parameters.
+    pub fn new_parameter_bytes(&self, change: &MetadataChange) -> u64 {
+        let (value, stored) = match change {
+            MetadataChange::SetParameter {
+                component,
+                vhost,
+                name,
+                value,
+                ..
+            } => {
+                let stored = self.parameter(component, vhost, name);
+                (value, stored.map(|stored| &stored.value))
+            }
+            MetadataChange::SetGlobalParameter { name, value } => {
+                (value, self.global_parameters.get(name))
+            }
+            _ => return 0,
+        };
+        sizes::large_parameter(value).saturating_sub(stored.map_or(0, sizes::large_parameter))
     }
 
     /// Returns the vhost, the kind and the size of the object that a declaration would create if it
@@ -31,13 +63,13 @@ impl Metadata {
     pub fn new_object<'a>(
         &self,
         change: &'a MetadataChange,
-    ) -> Option<(&'a VhostName, ObjectKind, u64)> {
+    ) -> Option<(&'a VhostName, ObjectKind, Size)> {
         match change {
             MetadataChange::DeclareQueue(wanted) => {
                 let name = wanted.queue.as_str();
                 let is_new = self.vhosts.get(&wanted.vhost)?.queue(name).is_none();
-                let bytes = sizes::queue(name, &wanted.arguments);
-                is_new.then_some((&wanted.vhost, ObjectKind::Queue, bytes))
+                let size = sizes::queue(name, &wanted.arguments);
+                is_new.then_some((&wanted.vhost, ObjectKind::Queue, size))
             }
             // The queue keeps its present arguments beside these.
             MetadataChange::SetQueueArguments {
@@ -60,8 +92,8 @@ impl Metadata {
                     .get(vhost)?
                     .exchange(exchange.as_str())
                     .is_none();
-                let bytes = sizes::exchange(exchange.as_str(), arguments);
-                is_new.then_some((vhost, ObjectKind::Exchange, bytes))
+                let size = sizes::exchange(exchange.as_str(), arguments);
+                is_new.then_some((vhost, ObjectKind::Exchange, size))
             }
             MetadataChange::Bind {
                 vhost,
@@ -76,10 +108,9 @@ impl Metadata {
                 let target = found.target(destination)?;
                 let binding = BindingRequest::new(source, destination, key, arguments).binding();
                 let existing = found.find_binding(slot, target, key, &binding.arguments);
-                let bytes = binding.estimated_bytes();
                 existing
                     .is_none()
-                    .then_some((vhost, ObjectKind::Binding, bytes))
+                    .then_some((vhost, ObjectKind::Binding, binding.size()))
             }
             _ => None,
         }
@@ -88,9 +119,9 @@ impl Metadata {
     /// Updates the sum over all vhosts. Call it after adding or removing objects of this one.
     pub(super) fn update_topology_bytes(&mut self, vhost: &VhostName) {
         if let Some(found) = self.vhosts.get_mut(vhost) {
-            release(&mut self.topology_bytes, found.summed_bytes);
-            found.summed_bytes = found.objects.total_bytes();
-            self.topology_bytes += found.summed_bytes;
+            let others = self.topology_size.saturating_sub(found.summed_size);
+            found.summed_size = found.objects.total();
+            self.topology_size = others + found.summed_size;
         }
     }
 }
@@ -113,8 +144,8 @@ mod tests {
             metadata.topology_usage(&vhost),
             restored.topology_usage(&vhost)
         );
-        assert_eq!(metadata.topology_usage(&vhost).other_bytes, 0);
-        metadata.topology_bytes
+        assert_eq!(metadata.topology_usage(&vhost).others, Size::default());
+        metadata.topology_size.bytes
     }
 
     fn bind(source: &str, destination: &Destination, key: &str) -> MetadataChange {
@@ -123,7 +154,9 @@ mod tests {
             source: source.into(),
             destination: destination.clone(),
             key: key.into(),
-            arguments: [("b", "unsorted"), ("a", "keys")].into_iter().collect(),
+            arguments: [("b", "unsorted".repeat(100)), ("a", "keys".to_owned())]
+                .into_iter()
+                .collect(),
             connection: None,
         }
     }
@@ -158,11 +191,12 @@ mod tests {
             bind("amq.topic", &exchange, "a.b"),
             bind("amq.topic", &queue, "a.b.*"),
         ] {
-            let (_, _, bytes) = metadata.new_object(&change).unwrap();
+            let (_, _, size) = metadata.new_object(&change).unwrap();
             let before = std::mem::replace(&mut used, apply(metadata, &change));
-            assert!(used >= before + bytes, "{change:?}");
+            assert!(used >= before + size.bytes, "{change:?}");
             assert_eq!(apply(metadata, &change), used, "{change:?}");
         }
+        assert!(metadata.topology_size.large_bytes > 0);
         let delete = MetadataChange::DeleteExchange {
             vhost: vhost(),
             exchange: "x".into(),
@@ -174,6 +208,7 @@ mod tests {
             why: QueueDeleteReason::Deleted,
         };
         assert_eq!(apply(metadata, &remove), empty);
+        assert_eq!(metadata.topology_size.large_bytes, 0);
         assert_eq!(
             apply(metadata, &MetadataChange::DeleteVhost { vhost: vhost() }),
             0

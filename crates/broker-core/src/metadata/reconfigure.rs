@@ -115,6 +115,7 @@ impl Metadata {
             found.update_exchange(record.clone());
             events.push(MetadataEvent::ExchangeReconfigured { record });
         }
+        self.update_topology_bytes(vhost);
     }
 
     fn reconfigured_queues(

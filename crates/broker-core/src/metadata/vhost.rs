@@ -18,7 +18,7 @@ use super::record::{
 use crate::exchange::table::{BindingTarget, ExchangeSlot};
 use crate::ids::QueueId;
 use crate::names::{ExchangeName, UserName, VhostName};
-use crate::object_memory::{ObjectKind, ObjectUsage, sizes};
+use crate::object_memory::{ObjectKind, ObjectUsage, Size, sizes};
 use crate::policy::{AppliedPolicies, Definition, PolicyList, PolicyOrigin, PolicyScope};
 
 /// A virtual host.
@@ -46,7 +46,7 @@ pub struct Vhost {
     /// The estimated memory of its queues, exchanges and bindings.
     pub(super) objects: ObjectUsage,
     /// What the sum over all vhosts includes for this one.
-    pub(super) summed_bytes: u64,
+    pub(super) summed_size: Size,
 }
 
 impl Vhost {
@@ -68,7 +68,7 @@ impl Vhost {
             queue_bindings: FxHashMap::default(),
             routing_version: 0,
             objects: ObjectUsage::default(),
-            summed_bytes: 0,
+            summed_size: Size::default(),
         }
     }
 
@@ -214,8 +214,8 @@ impl Vhost {
     pub(super) fn put_exchange(&mut self, record: Arc<ExchangeRecord>) {
         self.routing_version += 1;
         let name = record.name.clone();
-        let bytes = sizes::exchange(name.as_str(), &record.arguments);
-        self.objects.add(ObjectKind::Exchange, bytes);
+        self.objects
+            .add(ObjectKind::Exchange, exchange_size(&record));
         let exchange = Exchange::new(record);
         let slot = match self.free_slots.pop() {
             Some(slot) => {
@@ -235,7 +235,11 @@ impl Vhost {
     pub(super) fn update_exchange(&mut self, record: Arc<ExchangeRecord>) {
         if let Some(slot) = self.exchange_slot(record.name.as_str()) {
             self.routing_version += 1;
-            self.exchange_at_mut(slot).record = record;
+            let size = sizes::additive_policies(&record.additive_policies);
+            let earlier = std::mem::replace(&mut self.exchange_at_mut(slot).record, record);
+            let earlier = sizes::additive_policies(&earlier.additive_policies);
+            self.objects.remove(ObjectKind::Exchange, earlier);
+            self.objects.add(ObjectKind::Exchange, size);
         }
     }
 
@@ -249,8 +253,8 @@ impl Vhost {
         let mut shared_bytes = self.exchange_at(slot).shared_binding_bytes();
         let mut targets = FxHashSet::default();
         for (binding, target) in outgoing {
-            let bytes = binding.estimated_bytes() + std::mem::take(&mut shared_bytes);
-            self.objects.remove(ObjectKind::Binding, bytes);
+            let size = binding.size() + std::mem::take(&mut shared_bytes).into();
+            self.objects.remove(ObjectKind::Binding, size);
             // A binding of the exchange to itself is also in `incoming`, which was taken above.
             if target != BindingTarget::Exchange(slot) && targets.insert(target) {
                 self.shrink_incoming(target, |all| all.retain(|other| other.source != slot));
@@ -266,8 +270,8 @@ impl Vhost {
         self.slots.remove(name);
         let exchange = self.exchanges[slot.0 as usize].take()?;
         self.free_slots.push(slot);
-        let bytes = sizes::exchange(name, &exchange.record.arguments);
-        self.objects.remove(ObjectKind::Exchange, bytes);
+        self.objects
+            .remove(ObjectKind::Exchange, exchange_size(&exchange.record));
         Some((exchange, gone))
     }
 
@@ -284,27 +288,31 @@ impl Vhost {
     }
 
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
-        let bytes = queue_bytes(&record);
-        self.objects.add(ObjectKind::Queue, bytes);
+        self.objects.add(ObjectKind::Queue, queue_size(&record));
         self.routing_version += 1;
         self.queues.put(record);
     }
 
     /// Replaces the record of a queue. Its arguments must not change, and routing is not affected.
     pub(super) fn update_queue(&mut self, record: Arc<QueueRecord>) {
+        let size = |record: &Arc<QueueRecord>| sizes::additive_policies(&record.additive_policies);
+        if let Some(earlier) = self.queue(record.name.as_str()).map(size) {
+            self.objects.remove(ObjectKind::Queue, earlier);
+            self.objects.add(ObjectKind::Queue, size(&record));
+        }
         self.queues.put(record);
     }
 
     /// Like `update_queue`, for a record whose arguments differ from those of `earlier`.
     pub(super) fn replace_queue(&mut self, earlier: &QueueRecord, record: Arc<QueueRecord>) {
-        self.objects.remove(ObjectKind::Queue, queue_bytes(earlier));
+        self.objects.remove(ObjectKind::Queue, queue_size(earlier));
         self.put_queue(record);
     }
 
     /// Removes a queue, and keeps its bindings for the one with this id, which must take its name next.
     pub(super) fn pass_bindings(&mut self, source: &QueueRecord, to: QueueId) {
         self.queues.remove(source.name.as_str());
-        self.objects.remove(ObjectKind::Queue, queue_bytes(source));
+        self.objects.remove(ObjectKind::Queue, queue_size(source));
         let Some(incoming) = self.queue_bindings.remove(&source.id) else {
             return;
         };
@@ -322,8 +330,7 @@ impl Vhost {
             return Vec::new();
         };
         self.routing_version += 1;
-        let bytes = queue_bytes(&record);
-        self.objects.remove(ObjectKind::Queue, bytes);
+        self.objects.remove(ObjectKind::Queue, queue_size(&record));
         let incoming = self.queue_bindings.remove(&record.id).unwrap_or_default();
         let mut gone = Vec::with_capacity(incoming.len());
         for IncomingBinding { source, binding } in incoming.into_bindings() {
@@ -365,8 +372,8 @@ impl Vhost {
         exchange.had_permanent_binding |= is_permanent;
         let shared_before = exchange.shared_binding_bytes();
         exchange.add_binding(target, binding.clone(), sequence);
-        let bytes = binding.estimated_bytes() + exchange.shared_binding_bytes() - shared_before;
-        self.objects.add(ObjectKind::Binding, bytes);
+        let size = binding.size() + (exchange.shared_binding_bytes() - shared_before).into();
+        self.objects.add(ObjectKind::Binding, size);
         let incoming = IncomingBinding { source, binding };
         match target {
             BindingTarget::Queue(queue) => self
@@ -404,8 +411,8 @@ impl Vhost {
         let exchange = self.exchange_at_mut(source);
         let shared_before = exchange.shared_binding_bytes();
         let sequence = exchange.remove_binding(target, binding);
-        let bytes = binding.estimated_bytes() + shared_before - exchange.shared_binding_bytes();
-        self.objects.remove(ObjectKind::Binding, bytes);
+        let size = binding.size() + (shared_before - exchange.shared_binding_bytes()).into();
+        self.objects.remove(ObjectKind::Binding, size);
         sequence
     }
 
@@ -435,9 +442,14 @@ impl Vhost {
     }
 }
 
-/// Returns the memory of a queue. Each earlier set of arguments counts with what it adds to a queue.
-fn queue_bytes(record: &QueueRecord) -> u64 {
-    let of = |arguments: &Table| sizes::queue(record.name.as_str(), arguments);
+fn queue_size(record: &QueueRecord) -> Size {
+    let present = sizes::queue(record.name.as_str(), &record.arguments)
+        + sizes::additive_policies(&record.additive_policies);
     let earlier = record.earlier_arguments.iter();
-    of(&record.arguments) + earlier.map(|own| of(own) - of(&Table::new())).sum::<u64>()
+    earlier.fold(present, |sum, set| sum + sizes::earlier_arguments(set))
+}
+
+fn exchange_size(record: &ExchangeRecord) -> Size {
+    sizes::exchange(record.name.as_str(), &record.arguments)
+        + sizes::additive_policies(&record.additive_policies)
 }

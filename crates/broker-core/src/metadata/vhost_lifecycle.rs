@@ -140,7 +140,7 @@ impl Metadata {
         let Some(gone) = self.vhosts.remove(vhost) else {
             return Ok(());
         };
-        self.topology_bytes -= gone.summed_bytes;
+        self.topology_size = self.topology_size.saturating_sub(gone.summed_size);
         let mut queues: Vec<_> = gone.queues().cloned().collect();
         queues.sort_unstable_by_key(|record| record.id);
         for record in queues {

@@ -1,10 +1,10 @@
-//! Finds the vhosts that are close to their object memory limit, and who owns their objects.
+//! Applies the object memory limit to the requests of operators, and finds the vhosts that are close to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::metadata::Vhost;
-use broker_core::object_memory::ObjectKind;
-use broker_core::{ExchangeName, UserName, VhostName};
+use broker_core::object_memory::{ObjectKind, check_parameters};
+use broker_core::{ExchangeName, Metadata, MetadataChange, Refusal, UserName, VhostName};
 
 use crate::broker::Broker;
 
@@ -47,12 +47,59 @@ pub enum ObjectOwner {
 }
 
 impl Broker {
+    /// Admits the sum of what a planned change adds to these vhosts, as that of single requests would be.
+    ///
+    /// # Errors
+    /// `ObjectMemoryLimit`, and `TableFull` for parameters.
+    pub fn check_planned_objects(
+        &self,
+        before: &Metadata,
+        after: &Metadata,
+        vhosts: &BTreeSet<VhostName>,
+    ) -> Result<(), Refusal> {
+        let added_to_node = after.topology_size().saturating_sub(before.topology_size());
+        for vhost in vhosts {
+            let Some(mut budget) = self.node().object_budget(after, vhost) else {
+                return Ok(());
+            };
+            budget.spare_bytes = budget.spare_bytes.saturating_sub(added_to_node.bytes);
+            let (old, new) = (before.topology_usage(vhost).own, budget.topology.own);
+            let kinds = [ObjectKind::Exchange, ObjectKind::Binding, ObjectKind::Queue].into_iter();
+            let kind = kinds.max_by_key(|kind| new.bytes(*kind).saturating_sub(old.bytes(*kind)));
+            let added = new.total().saturating_sub(old.total());
+            budget.check_planned(vhost, kind.unwrap_or(ObjectKind::Queue), added)?;
+        }
+        let parameter_bytes = after.large_parameter_bytes();
+        if parameter_bytes > before.large_parameter_bytes() {
+            self.check_parameter_bytes(parameter_bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Refuses a request for a large parameter if the others have used up their memory. The broker's own
+    /// parameters are exempt, so applying a change does not check this.
+    ///
+    /// # Errors
+    /// `TableFull`.
+    pub fn check_new_parameter(&self, change: &MetadataChange) -> Result<(), Refusal> {
+        let metadata = self.node().engine.metadata.read();
+        match metadata.new_parameter_bytes(change) {
+            0 => Ok(()),
+            added => self.check_parameter_bytes(metadata.large_parameter_bytes() + added),
+        }
+    }
+
+    fn check_parameter_bytes(&self, large_bytes: u64) -> Result<(), Refusal> {
+        let watermark = self.node().context().flow.alarms.admission_limit();
+        watermark.map_or(Ok(()), |bytes| check_parameters(bytes, large_bytes))
+    }
+
     /// Returns the vhosts that use at least `percent` of their object memory limit.
     pub fn vhosts_near_object_limit(&self, percent: u64) -> Vec<ObjectMemoryView> {
         let metadata = self.node().engine.metadata.read();
         let mut views = Vec::from_iter(metadata.vhosts().filter_map(|vhost| {
             let budget = self.node().object_budget(&metadata, vhost.name())?;
-            let (used_bytes, limit_bytes) = (budget.used_bytes(), budget.limit_bytes());
+            let (used_bytes, limit_bytes) = budget.nearest_limit();
             let (kind, count) = budget.largest();
             (used_bytes >= limit_bytes / 100 * percent).then(|| ObjectMemoryView {
                 vhost: vhost.name().clone(),

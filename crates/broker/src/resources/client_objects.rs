@@ -45,7 +45,7 @@ impl ClientObjects {
             .unwrap_or_default();
         SharedUsage {
             own,
-            other_bytes: counts.total_bytes - own.total_bytes(),
+            others: (counts.total_bytes - own.total().bytes).into(),
         }
     }
 

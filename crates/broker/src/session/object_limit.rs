@@ -42,10 +42,10 @@ impl Node {
     /// Refuses a change that would create a queue, an exchange or a binding beyond the limit.
     pub(super) fn check_object_limit(&self, change: &MetadataChange) -> Result<(), Refusal> {
         let metadata = self.engine.metadata.read();
-        if let Some((vhost, kind, bytes)) = metadata.new_object(change)
+        if let Some((vhost, kind, size)) = metadata.new_object(change)
             && let Some(budget) = self.object_budget(&metadata, vhost)
         {
-            budget.check(vhost, kind, bytes)?;
+            budget.check(vhost, kind, size)?;
         }
         Ok(())
     }
@@ -62,7 +62,7 @@ impl Node {
         if objects.connection_bytes(vhost, connection.id) + bytes > CONNECTION_ALLOWANCE_BYTES
             && let Some(budget) = self.object_budget(&self.engine.metadata.read(), vhost)
         {
-            budget.check(vhost, kind, bytes)?;
+            budget.check(vhost, kind, bytes.into())?;
         }
         Ok(objects.charge(vhost, connection.id, kind, bytes))
     }

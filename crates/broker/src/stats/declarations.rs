@@ -48,7 +48,8 @@ impl DifferingDeclarations {
         declaration: &QueueDeclaration,
         was_refused: bool,
     ) {
-        if sizes::queue(declaration.queue.as_str(), &declaration.arguments) > DECLARATION_BYTES_MAX
+        if sizes::queue(declaration.queue.as_str(), &declaration.arguments).bytes
+            > DECLARATION_BYTES_MAX
         {
             return;
         }

@@ -19,7 +19,17 @@ use crate::state::Api;
 pub(super) const LISTED_DEFAULT: usize = 100;
 
 /// Each draft has two copies of the metadata, so only a few exist at a time.
-pub(super) static DRAFTS: Semaphore = Semaphore::const_new(8);
+pub(super) static DRAFTS: Semaphore = Semaphore::const_new(DRAFTS_MAX as usize);
+const DRAFTS_MAX: u64 = 8;
+
+/// Waits for the turn of work that copies the metadata. The larger that is, the fewer run at once, but
+/// two always can, so that a long import does not keep every other change waiting.
+pub(super) async fn turn_to_copy(api: &Api) -> Option<SemaphorePermit<'static>> {
+    let bytes = api.broker().metadata().topology_size().bytes;
+    let turns = bytes * DRAFTS_MAX / api.memory().request_bytes_max() as u64;
+    let turns = (turns + 1).min(DRAFTS_MAX / 2);
+    DRAFTS.acquire_many(turns as u32).await.ok()
+}
 
 /// A change of the metadata that has been made on a copy.
 pub(super) struct Draft {
@@ -35,7 +45,7 @@ impl Draft {
         make: impl FnOnce(&Metadata) -> Result<(Metadata, T)> + Send + 'static,
     ) -> Result<(Self, T)> {
         api.broker().caught_up().await;
-        let (api, permit) = (api.clone(), DRAFTS.acquire().await.ok());
+        let (api, permit) = (api.clone(), turn_to_copy(api).await);
         run_blocking(move || {
             let before = api.broker().metadata().clone();
             let (after, found) = make(&before)?;

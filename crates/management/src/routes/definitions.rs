@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::RouteTable;
-use super::change::Draft;
+use super::change::{Draft, turn_to_copy};
 use crate::access::Caller;
 use crate::base::blocking::run_blocking;
 use crate::error::{ApiError, Result};
@@ -89,8 +89,9 @@ fn exporter(api: &Api) -> ExporterInfo {
 }
 
 async fn export(query: ListQuery, headers: HeaderMap, State(api): State<Api>) -> Result<Response> {
+    let turn = turn_to_copy(&api).await;
     run_blocking(move || {
-        let exporter = exporter(&api);
+        let (_turn, exporter) = (turn, exporter(&api));
         let mut definitions = Definitions::of_cluster(&api.broker().metadata(), &exporter);
         if query.is_on("file_links") {
             add_file_links(&api.broker().metadata(), &mut definitions);
@@ -194,8 +195,9 @@ async fn export_vhost(
     headers: HeaderMap,
     State(api): State<Api>,
 ) -> Result<Response> {
+    let turn = turn_to_copy(&api).await;
     run_blocking(move || {
-        let exporter = exporter(&api);
+        let (_turn, exporter) = (turn, exporter(&api));
         let vhost = VhostName::new(vhost);
         let definitions = Definitions::of_vhost(&api.broker().metadata(), &vhost, &exporter);
         let mut definitions = definitions.map_err(definitions_error)?;

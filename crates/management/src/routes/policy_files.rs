@@ -2,6 +2,7 @@
 //! broker's own. The body is what `settings` has read from the files.
 
 mod authorization;
+mod memory;
 
 use axum::Json;
 use axum::extract::State;
@@ -9,6 +10,7 @@ use axum::http::StatusCode;
 use broker_core::desired_state::{DesiredState, PlanningCache};
 use broker_core::metadata::{FileOwner, MetadataChange, SetId};
 use serde_json::{Value, json};
+use tokio::sync::SemaphorePermit;
 
 use super::RouteTable;
 use super::change::{LISTED_DEFAULT, preview_of_listed, refusal_of};
@@ -45,41 +47,65 @@ pub(super) fn paths() -> RouteTable {
         .route("/policy-files/consent/{id}", put(consent))
 }
 
-async fn read_state(body: RequestBody) -> Result<DesiredState> {
+/// Returns the files, and the size of the body.
+async fn read_state(body: RequestBody) -> Result<(DesiredState, usize)> {
     let body = body.read(LARGE_BYTES_MAX).await?;
-    run_blocking(move || {
-        serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(error.to_string()))
+    run_blocking(move || match serde_json::from_slice(&body) {
+        Ok(state) => Ok((state, body.len())),
+        Err(error) => Err(ApiError::bad_request(error.to_string())),
     })
     .await
 }
 
-fn planned(api: &Api, state: &DesiredState, owner: FileOwner) -> Result<PlannedFiles> {
-    let algorithm = api.options().hashing_algorithm;
+/// Plans the files. Those of a policymaker must fit into the memory limits, as its requests must.
+fn planned(
+    api: &Api,
+    state: &DesiredState,
+    body_bytes: usize,
+    owner: FileOwner,
+) -> Result<PlannedFiles> {
+    let policymaker = state.objects.surroundings.policymaker.as_ref();
+    if policymaker.is_some() {
+        memory::check_plan_size(api, state, body_bytes)?;
+    }
+    let (broker, algorithm) = (api.broker(), api.options().hashing_algorithm);
     let (unchanged, mut cache) = (UnchangedFiles::Examined, PlanningCache::default());
-    PlannedFiles::new(api.broker(), state, owner, algorithm, unchanged, &mut cache).map_err(
+    let before = cache.copy_of(&broker.metadata());
+    let files = PlannedFiles::new(broker, state, owner, algorithm, unchanged, &mut cache).map_err(
         |error| match error {
             FilesError::Refused(error) if error.object.is_none() => error.refusal.into(),
             FilesError::Stopping => ApiError::Unavailable(error.to_string()),
             other => ApiError::bad_request(other.to_string()),
         },
-    )
+    )?;
+    if let Some(policymaker) = policymaker
+        && owner == FileOwner::Client
+        && files.plan.change.is_some()
+    {
+        broker.check_planned_objects(&before, &files.plan.after, &policymaker.vhosts)?;
+    }
+    Ok(files)
 }
 
-/// Plans on behalf of the caller, who must be allowed to make every change.
+/// Plans on behalf of the caller, who must be allowed to make every change. Keep the caller's turn for
+/// as long as the plan.
 async fn authorized_plan(
     api: &Api,
     caller: &Caller,
-    mut state: DesiredState,
+    (mut state, body_bytes): (DesiredState, usize),
     owner: FileOwner,
-) -> Result<PlannedFiles> {
+) -> Result<(PlannedFiles, Option<SemaphorePermit<'static>>)> {
+    let turn = memory::turn(caller).await;
     authorization::restrict(api, caller, &mut state, owner).await?;
     let shared = api.clone();
-    let files = run_blocking(move || planned(&shared, &state, owner)).await?;
+    // The planning goes on if the client disconnects, so it holds the turn.
+    let planning = move || Ok((planned(&shared, &state, body_bytes, owner)?, turn));
+    let (files, turn) = run_blocking(planning).await?;
     // The broker applies its own files with its own authority.
     if owner == FileOwner::Client {
         authorization::authorize_plan(api, caller, &files.plan).await?;
     }
-    Ok(files)
+    Ok((files, turn))
 }
 
 async fn plan(
@@ -88,7 +114,7 @@ async fn plan(
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Json<Value>> {
-    let mut state = read_state(body).await?;
+    let (mut state, body_bytes) = read_state(body).await?;
     let name = state.objects.name.clone();
     let owner = match query.get("owner") {
         Some("broker") => FileOwner::Broker,
@@ -101,9 +127,13 @@ async fn plan(
         // These may be files that the broker still has without their name.
         state.objects.surroundings.yielding.insert(None);
     }
-    let files = authorized_plan(&api, &caller, state, owner).await?;
+    let (files, turn) = authorized_plan(&api, &caller, (state, body_bytes), owner).await?;
     let set = SetId { owner, name };
-    run_blocking(move || Ok(Json(render_plan(&files, &set)))).await
+    run_blocking(move || {
+        let _turn = turn;
+        Ok(Json(render_plan(&files, &set)))
+    })
+    .await
 }
 
 /// Applies the files as one change, and returns its plan.
@@ -113,10 +143,11 @@ async fn apply(
     State(api): State<Api>,
     body: RequestBody,
 ) -> Result<Json<Value>> {
-    let state = read_state(body).await?;
+    let (state, body_bytes) = read_state(body).await?;
     for _ in 0..ATTEMPTS_MAX {
         api.require_current_metadata().await?;
-        let files = authorized_plan(&api, &caller, state.clone(), FileOwner::Client).await?;
+        let request = (state.clone(), body_bytes);
+        let (files, _turn) = authorized_plan(&api, &caller, request, FileOwner::Client).await?;
         if !flags.consent.covers(&files.unaccepted) {
             let preview = preview_of_listed(files.consequences, &files.unaccepted, LISTED_DEFAULT);
             return Err(refusal_of(preview, &flags.consent));

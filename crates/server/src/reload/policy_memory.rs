@@ -9,13 +9,13 @@ use broker::admin::AnnouncedMemory;
 use broker_core::Metadata;
 use broker_core::desired_state::DesiredState;
 use broker_core::metadata::FileOwner;
+use broker_core::object_memory::sizes::PLANNED_OBJECT_BYTES;
 
 /// The rest of the limit is left to the work that is running already.
 const USABLE_PERCENT: u64 = 90;
 /// What the parser takes for each byte of a file.
 const PARSER_BYTES: u64 = 28;
-/// What an object takes while it is planned and created, and the part of that which stays.
-const PLANNED_OBJECT_BYTES: u64 = 4_600;
+/// The part of [`PLANNED_OBJECT_BYTES`] that stays.
 const STORED_OBJECT_BYTES: u64 = 2_000;
 
 /// Reserves the memory for reading the files at this path. They are parsed one at a time.
