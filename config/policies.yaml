@@ -64,7 +64,7 @@
 #
 #           # requeued and unacknowledged deliveries
 #           delivery-limit: 5              # quorum queues; negative means unlimited
-#           delivery-limit-counts: returns # or failures
+#           delivery-limit-counts: returns # nacks always count; with failures, never
 #           isolate-poison-messages: false # no slowed loops, and no suspects after a crash
 #           delayed-retry-type: failed     # disabled, all, failed, returned
 #           delayed-retry-min: 1s
