@@ -275,7 +275,6 @@ fn contains(term: &PolicyValue, test: fn(&PolicyValue) -> bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object_memory::check_policy_texts;
     use crate::policy::{ApplyTo, PolicyScope};
 
     #[test]

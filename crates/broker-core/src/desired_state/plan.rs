@@ -15,7 +15,7 @@ use crate::definitions::{
 use crate::metadata::{
     Destination, EntryState, FileChanges, FileDefaults, FileObject, FileOwner, FilePolicy, Limits,
     Metadata, MetadataChange, MetadataEvent, ParameterAuthor, PolicyPlan, SetId, UserRecord,
-    keep_last_reconfigurations,
+    keep_last_reconfigurations, thin_reconfigurations,
 };
 use crate::names::{NAME_BYTES_MAX, UserName, VhostName};
 use crate::policy::PolicyScope;
@@ -81,6 +81,8 @@ pub(super) struct Planner {
     progress: ImportProgress,
     changes: Vec<MetadataChange>,
     events: Vec<MetadataEvent>,
+    /// The state of [`thin_reconfigurations`].
+    kept_events: usize,
 }
 
 impl Planner {
@@ -93,6 +95,7 @@ impl Planner {
     pub(super) fn add(&mut self, change: MetadataChange) -> Result<(), Box<ImportError>> {
         if let Some(events) = self.progress.simulate(&change, &mut self.after)? {
             self.events.extend(events);
+            thin_reconfigurations(&mut self.events, &mut self.kept_events);
             self.changes.push(change);
         }
         Ok(())
@@ -176,6 +179,7 @@ impl DesiredState {
             progress: ImportProgress::new(Default::default()),
             changes: Vec::new(),
             events: Vec::new(),
+            kept_events: 0,
         };
         // Removals come first, so that a renamed queue fits under a limit on queues.
         prune::remove_unnamed(self, &named, &set, &mut planner)?;
