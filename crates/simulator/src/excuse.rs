@@ -21,7 +21,8 @@ pub(crate) enum Excuse {
     HeldAtSwitch,
     /// "A crash or a failover publishes pending dead letters again" (`docs/reference/quorum-queues.md`).
     DeadLetterInFailover,
-    /// Deleting a queue saves its pending dead letters, also those that are on their way (the same page).
+    /// Deleting a queue saves its pending dead letters, also those that are on their way
+    /// (`crates/broker-core/queue-rules.md`).
     DeadLetterAtDeletion,
     /// Messages on their way to a classic queue whose node fails "are sent again" (`crates/broker-core/queue-rules.md`).
     ResentPublish,
@@ -49,9 +50,10 @@ pub(crate) enum Excuse {
     /// The end of a channel with several deliveries leaves messages beyond the limit in their queue
     /// (`docs/reference/quorum-queues.md`).
     Suspect,
-    /// A change of leader ends the waits of a loop, and forgets the suspects (the same page).
+    /// A change of leader ends the waits of loops and of rejects, and forgets the suspects
+    /// (`crates/broker/replication-design.md`).
     ForgottenFailures,
-    /// A crash of a node counts against all that its clients held, and makes no suspects (the same page).
+    /// A crash of a node counts against all that its clients held, and makes no suspects (`docs/reference/quorum-queues.md`).
     DeathByFaults,
 
     // Removals and limits.
@@ -89,7 +91,7 @@ pub(crate) enum Excuse {
     UnwritableFile,
     /// It is lost if it "matches no queue" (`docs/guarantees.md`), as while its queue is being declared again.
     MissingQueue,
-    /// It is given up at once by a home that fails, and so has no node to wait for (`docs/guarantees.md`, "A disk is damaged").
+    /// It is given up at once by a home that fails, and so has no node to wait for (`crates/broker/flow-control.md`).
     FailedHome,
     /// A node that is cut off, or has blocked them until the hold timeout, closes its publishers
     /// (`docs/reference/clustering.md`, "Silent nodes").
@@ -106,7 +108,7 @@ pub(crate) enum Excuse {
     InterruptedHop,
     /// So they may at a consumer timeout, and when one of two targets refuses them (`docs/reference/shovels.md`).
     RetriedHop,
-    /// Such a copy, or an original whose copy has arrived, is counted if it is dropped (`docs/reference/message-accounting.md`).
+    /// Such a copy, or an original whose copy has arrived, is counted like any other removal (`docs/guarantees.md`).
     DroppedCopy,
     /// "If only some targets accept it", the others can miss a message that leaves its source (`docs/guarantees.md`).
     MissedSibling,
@@ -119,17 +121,21 @@ pub(crate) enum Excuse {
     /// The link of a federated queue assumes that queue's limit (`docs/reference/federation.md`), and 1 leaves no margin.
     LinkWithoutMargin,
 
-    // Classic queues that lose data.
+    // Nodes that lose data.
     /// After a restore, a node's "classic queues are as they were in the copy" (`docs/reference/recovery.md`).
     ReplacedHome,
     /// A queue without another replica "loses the messages that cannot be read" (`docs/guarantees.md`).
     DamagedMessage,
     /// After damage to the journal, "acknowledged messages may be delivered again" (`docs/reference/recovery.md`).
     DamagedAck,
+    /// The replica of a damaged member differs until it is repaired (`docs/reference/recovery.md`).
+    DamagedReplica,
     /// Removing a node deletes its classic queues (`docs/guarantees.md`).
     ForgottenHome,
 
     // Availability.
+    /// An alarm only delays publishers, but another fault at that time may harm them (`docs/guarantees.md`, "Failures").
+    FaultBesideAlarm,
     /// Only clients on healthy nodes are served, and only with a healthy majority and no alarm (`docs/guarantees.md`).
     StallInFault,
     /// A failover may take "four round trips on the slowest link" longer (the same section).

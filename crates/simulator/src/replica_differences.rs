@@ -4,6 +4,7 @@ use tracing_subscriber::layer::{Context, Layer};
 
 use crate::coverage::text_of;
 use crate::environment::scheduler::current_node;
+use crate::excuse::Excuse;
 use crate::history::{self, Check};
 
 pub(crate) struct DifferenceRecorder {
@@ -12,7 +13,9 @@ pub(crate) struct DifferenceRecorder {
 
 impl<S: tracing::Subscriber> Layer<S> for DifferenceRecorder {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
-        if !self.has_disk_damage && event.metadata().name() == "replica-differs" {
+        if event.metadata().name() == "replica-differs"
+            && !history::excuses(Excuse::DamagedReplica, self.has_disk_damage)
+        {
             let (queue, messages) = (text_of(event, "queue"), text_of(event, "messages"));
             let text = format!(
                 "node {} differs in {messages} messages of {queue}",

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Violation;
 use super::plain::hold_timeout;
 use super::timeline::{Entry, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, NOTICE_TIME, Step};
 use crate::pipeline::{Pipeline, REMOTE_NODE, Site, StageKind};
 use crate::queues::Queue;
@@ -29,7 +30,11 @@ pub(super) fn check(
             let time = protected_time(alarm, hold_timeout(pipeline, queue));
             let is_by_alarm = |at: Duration| {
                 let since = alarm.start.min(publish.at).saturating_sub(NOTICE_TIME);
-                time.contains(&at) && !timeline.has_fault_besides_alarms(since..at)
+                time.contains(&at)
+                    && !timeline.excuses(
+                        Excuse::FaultBesideAlarm,
+                        timeline.has_fault_besides_alarms(since..at),
+                    )
             };
             if let Some(what) = harm(timeline, publish, is_by_alarm) {
                 let text = format!("{what}, although an alarm was the only fault");

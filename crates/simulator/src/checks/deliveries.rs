@@ -19,6 +19,8 @@ const COMMITTED_AFTER: Duration = Duration::from_secs(1);
 const RECORDED_AFTER: Duration = Duration::from_millis(500);
 /// How long a healthy cluster may take from the seal of a conversion to its switch.
 pub(super) const SEALED_FOR: Duration = Duration::from_secs(2);
+/// How long a message that is rejected beyond the limit may wait for an older delivery of its channel.
+const CLOSING_REJECT_WAIT: Duration = Duration::from_secs(1);
 /// A close that is answered within this time has not run into its timeout of three seconds.
 const PROMPT_CLOSE: Duration = Duration::from_millis(2_900);
 
@@ -50,7 +52,8 @@ pub(super) fn check(timeline: &Timeline, entries: &[Entry], violations: &mut Vec
     }
 }
 
-/// Returns whether the end of a channel can have raised the count to that of `next`.
+/// Returns whether the end of a channel can have raised the count to that of `next`, or a failover has ended the
+/// wait of a reject.
 fn excuses_suspect(
     timeline: &Timeline,
     publish: &Entry,
@@ -59,9 +62,19 @@ fn excuses_suspect(
 ) -> bool {
     let lower = earlier.iter().rfind(|own| own.count < next.count);
     let since = lower.map_or(publish.at, |own| own.entry.at);
+    let queue = next.entry.queue;
+    let is_interrupted = |reject: &Entry| {
+        let time = reject.at..reject.at + CLOSING_REJECT_WAIT + COMMITTED_AFTER;
+        reject.step == Step::Requeued && timeline.has_failover(queue, time)
+    };
     timeline.excuses(
         Excuse::Suspect,
-        timeline.has_ended_channel(next.entry.queue, since..next.entry.at),
+        timeline.has_ended_channel(queue, since..next.entry.at),
+    ) || timeline.excuses(
+        Excuse::ForgottenFailures,
+        lower
+            .and_then(|own| own.settled)
+            .is_some_and(is_interrupted),
     )
 }
 
