@@ -26,6 +26,7 @@ const OLD_NAMES: &[(&str, &[&str])] = &[
         &[
             "broker-core/src/metadata/change.rs",
             "broker-core/src/metadata/apply.rs",
+            "broker-core/src/metadata/needed_feature.rs",
             "broker/src/metadata/proposal.rs",
         ],
     ),

@@ -301,7 +301,7 @@ mod tests {
         let disk = json!({
             "journal_bytes": 134_221_824, "segment_bytes": 18_874_368, "paged_bytes": 0,
             "checkpoint_bytes": 16, "free_bytes": 5_u64 << 30, "free_limit_bytes": 50_000_000,
-            "publishers_held": false,
+            "reserve_bytes": 64 << 20, "publishers_held": false,
             "forecast": {"growth_bytes_per_s": 1_048_576, "full_in_s": 5_000, "watched_s": 60},
             "queues": [
                 {"vhost": "/", "queue": "orders", "recovered": true, "segments": 2,
