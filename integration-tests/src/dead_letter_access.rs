@@ -55,7 +55,10 @@ pub fn expect_narrow_reader_refused(nodes: &[&BrokerProcess]) {
     admin.delete("payments");
     set_user(nodes[0], "policymaker", NOT_PAYMENTS);
     let search = "/api/search/%2F?header=kind%3Dcard";
-    assert!(nodes[0].http().get(search).to_string().contains(SECRET));
+    assert_eq!(
+        nodes[0].http().get(search)["messages"][0]["name"],
+        DEAD_LETTERS
+    );
     let onward =
         json!({"dead-letter-exchange": "", "dead-letter-routing-key": "out", "message-ttl": 0});
     let get = json!({"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"});
@@ -89,7 +92,7 @@ pub fn expect_narrow_reader_refused(nodes: &[&BrokerProcess]) {
             assert!(is_refused, "{route}: {answer:?}");
         }
         let found = send(node, "GET", search, &Value::Null).expect_status(200);
-        assert!(!found.text.contains(SECRET), "{}", found.text);
+        assert_eq!(found.body["messages"], json!([]));
         let arguments = json!({"arguments": {"x-dead-letter-exchange": "", "x-message-ttl": 0}});
         let changed = send(node, "PUT", &format!("{PATH}/arguments"), &arguments);
         assert!(changed.status >= 400, "{changed:?}");

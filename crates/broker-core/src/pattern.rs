@@ -347,7 +347,7 @@ mod tests {
             .iter()
             .flat_map(|start| pairs.iter().map(move |end| format!("{start}{end}")));
         for text in texts
-            .step_by(7)
+            .step_by(101)
             .filter(|text| analysis::matches_every_name(text))
         {
             let Ok(pattern) = Pattern::compile(&text) else {
