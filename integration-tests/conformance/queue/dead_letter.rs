@@ -463,6 +463,24 @@ fn death_headers_do_not_count_towards_a_byte_limit() {
     });
 }
 
+// rabbitmq: the header table that only a death has added does not count either.
+#[test]
+fn a_dead_letter_fits_a_byte_limit_that_it_would_have_filled_exactly() {
+    conformance(|ctx| {
+        let fixture = fixture(ctx, "quorum", |spec| spec);
+        let small = ctx.queue("small");
+        // The flags and the delivery mode take three bytes.
+        let limited = QueueSpec::quorum(&small).argument("x-max-length-bytes", 3 + 4);
+        let channel = &fixture.channel;
+        channel.declare(&limited);
+        channel.bind(&small, &fixture.exchange, "");
+        let message = Publication::to_queue(&fixture.source, "fits");
+        channel.publish(&message.with(Properties::persistent()));
+        channel.discard(&channel.get_soon(&fixture.source));
+        assert_eq!(channel.get_soon(&small).text(), "fits");
+    });
+}
+
 // rabbitmq: a content header is always one frame, even above frame_max.
 #[test]
 fn headers_that_grew_by_a_death_reach_a_client_with_small_frames() {

@@ -113,12 +113,16 @@ fn remove_death_headers(headers: &mut Table) {
     }
 }
 
-/// Returns how many bytes of the encoded properties belong to the death history.
+/// Returns how many bytes of the encoded properties belong to the death history. That includes the
+/// length of a header table that has nothing else.
 pub fn history_bytes(properties: Properties<'_>) -> usize {
     let is_history = |name: &[u8]| DEATH_HEADERS.iter().any(|ours| ours.as_bytes() == name);
-    properties
-        .headers_raw()
-        .map_or(0, |headers| Table::encoded_size_of(headers, is_history))
+    let headers = properties.headers_raw().unwrap_or_default();
+    match Table::encoded_size_of(headers, is_history) {
+        0 => 0,
+        all if all == headers.len() => all + size_of::<u32>(),
+        some => some,
+    }
 }
 
 /// Writes this broker's own headers, which describe the deliveries by the last queue that delivered
