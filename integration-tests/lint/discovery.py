@@ -11,7 +11,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 EXEMPT_LIST = HERE / "exempt.txt"
-PROGRAMS = (Path("integration-tests/benchmarks"), Path("integration-tests/comparison"))
+PROGRAMS = [Path("integration-tests", name) for name in ("benchmarks", "comparison", "generated")]
 
 
 class Language(enum.Enum):

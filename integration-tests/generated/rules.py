@@ -1,0 +1,209 @@
+"""The differences from RabbitMQ that are accepted, or known and still open. All others fail.
+
+A rule either *amends* a round, and the comparison goes on, or it *explains* a round that differs.
+That ends the program, because the brokers are in different states from there on.
+"""
+
+import dataclasses
+from collections.abc import Callable, Iterator
+
+from application import Action
+from client import Delivery
+from difference import Difference
+from observer import Round
+
+HISTORY_HEADERS = frozenset(("x-death-consumer", "x-death-client", "x-death-attempts"))
+ACQUIRED = "x-acquired-count"
+DEFAULT_DELIVERY_LIMIT = 20
+
+
+@dataclasses.dataclass(frozen=True)
+class Rule:
+    name: str
+    # How its row of the compatibility page begins, or None if the difference is an open fault.
+    row: str | None
+    explains: Callable[[Difference], bool] = lambda _: False
+    amends: Callable[[Difference], Difference] = lambda difference: difference
+
+
+def without_headers(seen: Round, headers: frozenset[str]) -> Round:
+    return {
+        key: [{name: v for name, v in each.items() if name not in headers} for each in events]
+        if " from " in key or key.endswith(" returned")
+        else events
+        for key, events in seen.items()
+    }
+
+
+def without_history_headers(difference: Difference) -> Difference:
+    return dataclasses.replace(difference, seen=without_headers(difference.seen, HISTORY_HEADERS))
+
+
+def without_former_consumers(difference: Difference) -> Difference:
+    """RabbitMQ counts a get or a cancelled consumer as a consumer while it has a delivery."""
+    expected, seen, action = dict(difference.expected), difference.seen, difference.action
+
+    def amended(queue: str, theirs: int, ours: int) -> int:
+        former = action.former_consumers[queue] * action.topology.is_quorum(queue)
+        return ours if ours <= theirs <= ours + former else theirs
+
+    if "queues" in expected and "queues" in seen:
+        expected["queues"] = {
+            queue: [ready, amended(queue, consumers, seen["queues"].get(queue, [0, 0])[1])]
+            for queue, (ready, consumers) in expected["queues"].items()
+        }
+    return dataclasses.replace(difference, expected=expected)
+
+
+def may_be_full(action: Action, queue: str, ready: int, difference: Difference) -> bool:
+    """Returns whether another message can exceed the limit of a quorum queue with `ready` ones."""
+    settings = action.topology.settings(queue)
+    if "delayed-retry-min" in settings or "dead-letter-strategy" in settings:
+        # Retries and pending dead letters count too, and no client sees how many there are.
+        ended = difference.returns("nack", "reject", "recover", "close", "discard")
+        ready += len({delivery.number for _, delivery in ended if delivery.queue == queue})
+    needed = {"max-length": ready + 1, "max-length-bytes": (ready + 1) * action.largest_bytes}
+    return any(amount > settings.get(key, amount) for key, amount in needed.items())
+
+
+def overshoots(difference: Difference) -> bool:
+    """RabbitMQ accepts a publish that does not fit, or refuses one until the queue has shrunk."""
+    action = difference.action
+    return action.kind.startswith(("publish", "commit")) and any(
+        action.topology.quorum_overflow(queue) == "reject-publish"
+        and difference.is_confined_to(queue, "confirmed", "refused", "closed")
+        and any(
+            may_be_full(earlier, queue, queues.get(queue, [0])[0], difference)
+            for earlier, queues in difference.counted_queues()
+        )
+        for queue in action.queues
+    )
+
+
+def dead_letters_the_new_message(difference: Difference) -> bool:
+    return any(
+        action.topology.quorum_overflow(queue) == "reject-publish-dlx"
+        and may_be_full(action, queue, ready, difference)
+        and difference.is_confined_to(queue, "confirmed", "refused", "closed", "reply")
+        for action, queues in difference.counted_queues()
+        for queue, (ready, _) in queues.items()
+    )
+
+
+def keeps_messages_under_a_new_limit(difference: Difference) -> bool:
+    """RabbitMQ applies a policy's limit before its overflow, and so drops from the head."""
+    topology = difference.topology
+    return difference.action.kind == "policy" and any(
+        not topology.is_quorum(queue)
+        and topology.settings(queue).get("overflow", "drop-head") != "drop-head"
+        and difference.surplus(queue) < 0
+        and difference.is_confined_to(queue)
+        for queue in difference.queues()
+    )
+
+
+def counts_a_nack(difference: Difference) -> bool:
+    return any(
+        action.topology.settings(delivery.queue).get("delivery-limit", -1) >= 0
+        and difference.concerns(delivery)
+        for action, delivery in difference.returns("nack", "recover")
+    )
+
+
+def beyond_the_limit(difference: Difference, *ways: str) -> Iterator[Delivery]:
+    """Yields the deliveries that RabbitMQ gives up in this round, if nothing else differs."""
+    for action, delivery in difference.returns(*ways):
+        limit = action.topology.settings(delivery.queue).get(
+            "delivery-limit", DEFAULT_DELIVERY_LIMIT
+        )
+        if (
+            0 <= limit <= delivery.headers.get("x-delivery-count", 0)
+            and action is difference.action
+        ):
+            if difference.is_confined_to(delivery.queue):
+                yield delivery
+
+
+def keeps_suspects(difference: Difference) -> bool:
+    return len(difference.action.ends) > 1 and any(
+        difference.topology.settings(delivery.queue).get("delivery-limit") != 0
+        for delivery in beyond_the_limit(difference, "close")
+    )
+
+
+def keeps_a_looping_message(difference: Difference) -> bool:
+    return any(
+        difference.topology.is_delay_queue(f"{delivery.queue}.dead")
+        for delivery in beyond_the_limit(difference, "reject", "close")
+    )
+
+
+def counts_afresh(difference: Difference) -> bool:
+    """RabbitMQ holds the failures in earlier queues against a dead letter."""
+    given_up = beyond_the_limit(difference, "reject", "close")
+    return any("." in delivery.queue for delivery in given_up)
+
+
+def keeps_the_acquired_count(difference: Difference) -> bool:
+    """RabbitMQ shows a dead letter's delivery count as its acquired count, until a requeue."""
+    pairs = difference.unequal_deliveries()
+    return len(pairs) == len(difference.keys()) and all(
+        "x-death" in theirs
+        and theirs | {ACQUIRED: ours.get(ACQUIRED)} == ours
+        and 0 < ours[ACQUIRED] - theirs.get(ACQUIRED, 0) <= theirs.get("x-delivery-count", 0)
+        for theirs, ours in pairs
+    )
+
+
+def requeues_in_order(difference: Difference) -> bool:
+    """RabbitMQ requeues the deliveries of an ended channel one consumer or get after the other."""
+    return any(
+        difference.concerns(delivery)
+        and len({d.consumer or d.tag for _, d in action.ends if d.queue == delivery.queue}) > 1
+        for action, delivery in difference.returns("close", "recover")
+    )
+
+
+def refuses_a_dead_letter(difference: Difference) -> bool:
+    return any(
+        "." in queue
+        and difference.topology.quorum_overflow(queue) == "reject-publish"
+        and difference.surplus(queue) > 0
+        and difference.is_confined_to(queue)
+        for queue in difference.queues()
+    )
+
+
+def has_other_delivery_count(difference: Difference) -> bool:
+    count = frozenset(["x-delivery-count"])
+    is_rest_equal = without_headers(difference.expected, count) == without_headers(
+        difference.seen, count
+    )
+    return is_rest_equal and any(difference.returns("nack", "reject", "recover", "close"))
+
+
+def treats_failed_messages_otherwise(difference: Difference) -> bool:
+    failed = {each.queue for _, each in difference.returns("nack", "reject", "recover", "close")}
+    return any(map(difference.is_confined_to, failed))
+
+
+RULES = [
+    Rule("history-headers", "The headers of a dead letter", amends=without_history_headers),
+    Rule(
+        "former-consumers", "The consumer count of a quorum queue", amends=without_former_consumers
+    ),
+    Rule("exact-length-limit", "Length limit of a quorum queue", overshoots),
+    Rule(
+        "reject-publish-dlx", "`reject-publish-dlx` on a quorum queue", dead_letters_the_new_message
+    ),
+    Rule("new-limit", "A policy with a lower length limit", keeps_messages_under_a_new_limit),
+    Rule("nack-counts", "Delivery limit", counts_a_nack),
+    Rule("delivery-limit-loop", "A retry loop through the delivery limit", keeps_a_looping_message),
+    Rule("count-afresh", "The delivery limit of a dead letter's next queue", counts_afresh),
+    Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
+    Rule("requeue-order", "The order of requeued messages", requeues_in_order),
+    Rule("dead-letter-for-full-queue", None, refuses_a_dead_letter),
+    Rule("suspects", None, keeps_suspects),
+    Rule("failure-count", None, has_other_delivery_count),
+    Rule("failed-message-waits", None, treats_failed_messages_otherwise),
+]
