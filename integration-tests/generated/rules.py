@@ -174,19 +174,6 @@ def refuses_a_dead_letter(difference: Difference) -> bool:
     )
 
 
-def has_other_delivery_count(difference: Difference) -> bool:
-    count = frozenset(["x-delivery-count"])
-    is_rest_equal = without_headers(difference.expected, count) == without_headers(
-        difference.seen, count
-    )
-    return is_rest_equal and any(difference.returns("nack", "reject", "recover", "close"))
-
-
-def treats_failed_messages_otherwise(difference: Difference) -> bool:
-    failed = {each.queue for _, each in difference.returns("nack", "reject", "recover", "close")}
-    return any(map(difference.is_confined_to, failed))
-
-
 RULES = [
     Rule("history-headers", "The headers of a dead letter", amends=without_history_headers),
     Rule(
@@ -197,13 +184,11 @@ RULES = [
         "reject-publish-dlx", "`reject-publish-dlx` on a quorum queue", dead_letters_the_new_message
     ),
     Rule("new-limit", "A policy with a lower length limit", keeps_messages_under_a_new_limit),
-    Rule("nack-counts", "Delivery limit", counts_a_nack),
+    Rule("nack-counts", "A nack or a recover", counts_a_nack),
+    Rule("suspects", "A channel ends", keeps_suspects),
     Rule("delivery-limit-loop", "A retry loop through the delivery limit", keeps_a_looping_message),
     Rule("count-afresh", "The delivery limit of a dead letter's next queue", counts_afresh),
     Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
     Rule("dead-letter-for-full-queue", None, refuses_a_dead_letter),
-    Rule("suspects", None, keeps_suspects),
-    Rule("failure-count", None, has_other_delivery_count),
-    Rule("failed-message-waits", None, treats_failed_messages_otherwise),
 ]
