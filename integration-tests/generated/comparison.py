@@ -42,7 +42,7 @@ class RecordedGuide(Guide):
 
     def difference(self, index: int, seen: Round) -> Difference | None:
         """Returns how the round differs after the rules have amended it."""
-        difference = Difference(self.expected(index), seen, self.application.actions)
+        difference = Difference(self.expected(index), seen, self.application.act.history)
         for rule in self.rules:
             if difference.expected == difference.seen:
                 break
@@ -77,7 +77,7 @@ async def replay(
 ) -> Outcome:
     guide = RecordedGuide(trace, rules)
     application = guide.application = Application(program, target, guide, patience)
-    seen = application.observer.trace
+    seen = application.act.observer.trace
     try:
         await application.run()
         if len(seen) < len(trace):

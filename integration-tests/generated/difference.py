@@ -4,7 +4,7 @@ import dataclasses
 import itertools
 from collections.abc import Iterator
 
-from application import Action
+from actions import Action
 from client import Delivery
 from observer import Round
 from topology import Table, Topology

@@ -27,6 +27,7 @@ class Queue:
     kind: str
     # Whether a timer moves messages into or out of it. A limit would race with that timer.
     is_timed: bool
+    has_single_consumer: bool
     declaration: Step = dataclasses.field(default_factory=dict)
 
 
@@ -66,14 +67,17 @@ def settings(choose: Choices, queue: Queue) -> Table:
         chosen |= choose.rarely(2, "delivery-limit", 2, 1, 0, 4, 30, -1)
         if choose.one_in(7):
             chosen["delayed-retry-type"] = choose.pick("all", "failed", "returned", "disabled")
-            chosen["delayed-retry-min"] = choose.pick(SHORT_MS, LONG_MS)
+            # A short delay would race with the next consumer's first deliveries.
+            is_short = not queue.has_single_consumer and choose.pick(True, False)
+            chosen["delayed-retry-min"] = SHORT_MS if is_short else LONG_MS
     return chosen
 
 
 def declare(choose: Choices, name: str, is_timed: bool, given: Table) -> Queue:
-    queue = Queue(name, choose.pick("quorum", "classic"), is_timed)
+    queue = Queue(name, choose.pick("quorum", "classic"), is_timed, choose.one_in(6))
     chosen = {"queue-type": queue.kind} | settings(choose, queue) | given
-    chosen |= choose.rarely(6, "single-active-consumer", True)
+    if queue.has_single_consumer:
+        chosen["single-active-consumer"] = True
     step = {"do": "declare", "client": choose.pick("a", "b", "c"), "queue": name}
     queue.declaration = dict(step)
     if queue.kind == "classic":

@@ -7,7 +7,7 @@ That ends the program, because the brokers are in different states from there on
 import dataclasses
 from collections.abc import Callable, Iterator
 
-from application import Action
+from actions import Action
 from client import Delivery
 from difference import Difference
 from observer import Round

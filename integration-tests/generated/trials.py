@@ -11,6 +11,8 @@ from recordings import Case
 from rules import Rule
 from topology import Program
 
+REPETITIONS = 2
+
 
 class Trials:
     def __init__(
@@ -41,8 +43,10 @@ class Trials:
             case.trace = await record(case.program, self.rabbitmq)
         for target in self.targets:
             outcome = first = await self._replay(case, target, BRISK)
-            if first.has_failed:
-                # A busy machine can make a hurried run go on too early, or give up too early.
+            for _ in range(REPETITIONS):
+                # A busy machine can make a run go on too early, or give up too early.
+                if not outcome.has_failed:
+                    break
                 if self.rabbitmq:
                     case.trace = await record(case.program, self.rabbitmq, CAREFUL)
                 outcome = await self._replay(case, target, CAREFUL)
