@@ -1,7 +1,7 @@
 //! Queue length limits and overflow behaviour.
 
 use integration_tests::request::basic_nack;
-use integration_tests::{ConsumerSpec, Publication, QueueSpec, conformance};
+use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, conformance};
 
 use super::{BOTH, queue_of};
 
@@ -104,6 +104,25 @@ fn a_full_queue_refuses_publishes_with_nack() {
         assert_eq!(acks, [true, true, true, false, false]);
         assert_eq!(channel.take_all(&queue), ["0", "1", "2"]);
         assert!(channel.publish_confirmed(&Publication::to_queue(&queue, "room again")));
+    });
+}
+
+// rabbitmq: a classic queue expires a message with a TTL of 0 before it takes the next one.
+#[test]
+fn messages_that_expire_on_arrival_do_not_fill_a_classic_queue() {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", |spec| {
+            spec.argument("x-max-length", 1)
+                .argument("x-overflow", "reject-publish")
+        });
+        channel.confirm_select();
+        let expiring = |text: &str| {
+            Publication::to_queue(&queue, text).with(Properties::persistent().expires("0"))
+        };
+        channel.publish_at_once(&["a", "b", "c"].map(expiring));
+        let acks: Vec<bool> = channel.outcomes().into_iter().map(|(_, ack)| ack).collect();
+        assert_eq!(acks, [true; 3]);
+        channel.expect_ready(&queue, 0);
     });
 }
 

@@ -19,7 +19,7 @@ use super::table::TablePosition;
 use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, WORK_PER_CALL_MAX};
 use crate::dead_letter::DeathReason;
 use crate::settings::QueueKind;
-use crate::time::Timestamp;
+use crate::time::{Millis, Timestamp};
 
 /// Whether the length limits accept a new message.
 pub(super) enum LimitCheck {
@@ -35,6 +35,15 @@ impl<C: ContentHandle> QueueMachine<C> {
             OverflowAction::DropHead | OverflowAction::Nothing => false,
             OverflowAction::Refuse { .. } => self.exceeds_limits(1, u64::from(bytes)),
         }
+    }
+
+    /// Returns whether this is a classic queue with a length limit, in which a message that arrives
+    /// at `now` with this expiry time of its own has a TTL of 0.
+    #[inline]
+    pub fn is_limited_with_zero_ttl(&self, now: Timestamp, own: Option<Timestamp>) -> bool {
+        self.rules.is_limited()
+            && self.rules.kind == QueueKind::Classic
+            && (self.rules.expiry(now, own)).is_some_and(|at| at <= now + Millis(1))
     }
 
     /// Returns the messages, the bytes and the messages of one group above which the queue refuses

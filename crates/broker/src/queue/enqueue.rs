@@ -1,6 +1,7 @@
 //! Enqueues the messages of a batch. A *run* is a sequence of messages that differ only in size as
 //! far as the queue is concerned, and is enqueued in one call.
 
+use std::iter;
 use std::sync::Arc;
 
 use broker_core::queue::{ArrivalRules, EnqueueRun, EntryId, QueueCounts};
@@ -13,7 +14,7 @@ use super::context::QueueContext;
 use super::{Deferred, Queue, QueueState, resident};
 use crate::base::clock;
 use crate::format::batch::{Blob, BlobSpan, EntryMeta};
-use crate::format::message_ref::ResidentBatch;
+use crate::format::message_ref::{MessageRef, ResidentBatch};
 
 /// A run of messages to be enqueued.
 pub(crate) struct IncomingRun<'a> {
@@ -140,7 +141,30 @@ impl Queue {
             let bytes = self.logical_bytes(blob.lengths);
             (resident(batch, blob.at, blob.len), bytes)
         });
+        if state.machine.is_limited_with_zero_ttl(now, row.expires_at) {
+            return self.enqueue_expiring(context, now, state, (row, messages), deferred);
+        }
         self.enqueue_run(context, now, state, (row, messages), deferred);
+    }
+
+    /// Delivers or expires each message with a TTL of 0 before the next one arrives, so that they do
+    /// not add up to the length limit.
+    #[inline(never)]
+    fn enqueue_expiring(
+        self: &Arc<Self>,
+        context: &QueueContext,
+        now: Timestamp,
+        state: &mut QueueState,
+        (row, messages): (EnqueueRun, impl Iterator<Item = (MessageRef, u32)>),
+        deferred: &mut Deferred,
+    ) {
+        for (message, id) in messages.zip(row.first_id.0..) {
+            let first_id = EntryId(id);
+            let alone = (EnqueueRun { first_id, ..row }, iter::once(message));
+            self.enqueue_run(context, now, state, alone, deferred);
+            self.run(context, now, state, deferred);
+            self.expire_zero_ttl(context, now, state, deferred);
+        }
     }
 
     /// Passes the messages of a run to the machine one by one, with their work queue attributes.
