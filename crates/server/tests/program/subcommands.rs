@@ -39,8 +39,12 @@ fn check_config_reports_a_weak_cluster_secret_without_showing_it() {
         ("aaaaaaaaaaaaaaaa", true),
         ("9c41e07b5d2af8360b7e1c94d5a2f6083e7b19c4d0a5f268", false),
     ] {
-        let nodes = "cluster.nodes=1@127.0.0.1:1,2@127.0.0.1:2";
-        let options = ["--set", nodes, "--set", "cluster.node=1", "check-config"];
+        let options = [
+            "--set=cluster.nodes=1@127.0.0.1:1,2@127.0.0.1:2",
+            "--set=cluster.node=1",
+            "--set=listeners.cluster=127.0.0.1:1",
+            "check-config",
+        ];
         let mut check = command(dir.path(), &options);
         let (code, log, errors) = output(check.env("RABBITMQ_ERLANG_COOKIE", secret));
         assert_eq!(code, Some(0), "{errors}");
