@@ -107,6 +107,13 @@ pub(super) const RULES: Table = &[
         Rule::Unsupported("", "only AMQP 0-9-1 is served, also for streams"),
     ),
     (
+        "event_exchange.runtime_parameters.include_value",
+        Rule::Unsupported(
+            "true",
+            "the event `parameter.set` always has the value, without its secrets",
+        ),
+    ),
+    (
         "prometheus.path",
         Rule::Unsupported("/metrics", "metrics are served at /metrics"),
     ),
