@@ -53,7 +53,10 @@ async fn every_user_is_told_of_every_account_with_the_password_guest() {
         {"name": "careful", "password": "guest2", "tags": ""},
         {"name": "certificate", "password_hash": "", "tags": ""},
     ]});
-    admin.post_json("/api/definitions", users).await;
+    let imported = admin
+        .send("POST", "/api/definitions", &users.to_string())
+        .await;
+    imported.expect_status(204);
     let user = server.add_user("ann", "management").await;
     for asking in [&admin, &user] {
         let found = asking.get("/api/diagnosis").await.expect_status(200).text;
