@@ -7,6 +7,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+/// Returns whether a name would act as a wildcard if it were put into a binding key.
+pub fn has_wildcard_word(name: &str) -> bool {
+    name.split('.').any(|word| matches!(word, "*" | "#"))
+}
+
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -45,11 +45,6 @@ pub fn has_monitoring_tag(tags: &[Box<str>]) -> bool {
         .any(|tag| matches!(&**tag, "monitoring" | "administrator"))
 }
 
-/// Returns whether a name would act as a wildcard if it were put into a binding key.
-pub fn has_wildcard_word(name: &str) -> bool {
-    name.split('.').any(|word| matches!(word, "*" | "#"))
-}
-
 /// An operation that requires permissions, with the names of the resources that it affects.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the variant says what its fields are")]

@@ -4,9 +4,8 @@
 use super::event::MetadataEvent;
 use super::record::{PermissionRecord, TopicPermissionRecord};
 use super::{Metadata, UserPermissions};
-use crate::names::{ExchangeName, UserName, VhostName};
+use crate::names::{ExchangeName, UserName, VhostName, has_wildcard_word};
 use crate::pattern::Pattern;
-use crate::permission::has_wildcard_word;
 use crate::refusal::{Refusal, Result};
 
 /// The variables that topic permission patterns may contain.

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use broker_core::permission::has_wildcard_word;
+use broker_core::names::has_wildcard_word;
 use percent_encoding::percent_decode_str;
 
 use super::claims::Claims;
