@@ -72,9 +72,9 @@ fn a_changed_delivery_limit_applies_to_the_next_return() {
         queue quorum delivery-limit=none
         publish a
         get h
-        nack a
+        reject a
         get h
-        nack a
+        reject a
         settings delivery-limit=2
         get h
         nack a => a!deliverylimit

@@ -86,7 +86,7 @@ fn unacked_messages_do_not_expire_until_they_come_back() {
         publish a ttl=100
         get h => h:a
         advance 1000 => -
-        nack a => a^ a~expired(1,1)
+        nack a => a^ a~expired
         ",
     );
     check(

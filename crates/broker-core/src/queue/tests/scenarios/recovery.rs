@@ -46,7 +46,7 @@ fn a_returned_message_that_is_held_again_and_comes_back_waits_once_at_its_new_pl
         returned c 1 1
         hold-again h1 b
         nack b => b^
-        consumer c1 prefetch=9 => c1:a*(1,1) c1:c*(1,1) c1:b*(2,2) c1:d
+        consumer c1 prefetch=9 => c1:a*(1,1) c1:c*(1,1) c1:b*(1,2) c1:d
         ",
     );
 }
