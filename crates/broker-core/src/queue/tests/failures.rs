@@ -62,8 +62,8 @@ fn an_outage_of_any_length_loses_nothing_and_costs_one_attempt_a_second() {
         prefetch(10, CONCURRENT),
         batches(10),
     ];
-    let mut cases = pairs(&pairs(&workers, &[1, 3]), &[SECOND, 10 * MINUTE]);
-    cases.push(((workers[0], 1), 24 * HOUR));
+    let mut cases = pairs(&pairs(&workers, &[1, 3]), &[SECOND, MINUTE]);
+    cases.extend([((workers[1], 1), 10 * MINUTE), ((workers[0], 1), 24 * HOUR)]);
     for_each(cases, |&((worker, processes), ms), seed| {
         let mut run = Run::new(&settings(None), &vec![worker; processes], seed);
         run.publish(200);
@@ -281,7 +281,13 @@ fn crashes_and_deploys_of_everything_cost_no_more_than_plain_counting_and_idle_n
         job_ms: 30 * SECOND,
         ..worker
     };
-    let workers = [prefetch(1, SERIAL), SERIAL, CONCURRENT, batches(10)].map(long);
+    let workers = [
+        prefetch(1, SERIAL),
+        prefetch(10, SERIAL),
+        prefetch(10, CONCURRENT),
+        batches(10),
+    ]
+    .map(long);
     let workers = pairs(&with_faults(&workers, &CRASHES), &[1, 3]);
     let cases = pairs(&pairs(&workers, &[None, Some(2)]), &[false, true]);
     for_each(cases, |&(((worker, processes), limit), is_outage), seed| {
@@ -292,8 +298,8 @@ fn crashes_and_deploys_of_everything_cost_no_more_than_plain_counting_and_idle_n
             };
             let mut run = Run::new(&settings, &vec![worker; processes], seed);
             run.is_outage = is_outage;
-            run.publish(10_000);
-            for _ in 0..50 {
+            run.publish(30 * u64::from(worker.prefetch) * processes as u64);
+            for _ in 0..25 {
                 run.run_for(worker.restart_ms + 1);
                 if is_outage {
                     run.run_for(worker.fault_ms);

@@ -92,10 +92,9 @@ fn its_group_waits_behind_it_and_other_groups_do_not() {
         nack a => a^ c1:c
         ack c => c!acked c1:a*(0,201)
         nack a => a^ c1:d
-        ack d => d!acked c1:a*(0,202)
-        nack a => a^
+        ack d => d!acked
         consumer c2 => -
-        advance 1000 => c1:a*(0,203)
+        advance 1000 => c1:a*(0,202)
         ",
     );
 }

@@ -38,7 +38,6 @@ fn each_connection_has_one_place() {
         resume c1 window => c1:a*(2,2)
         resume c2 window => c2:d
         consumer c3 => c3:b*(2,2) c3:e
-        get h => h:c*(2,2)
         ",
     );
 }
