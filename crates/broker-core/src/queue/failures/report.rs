@@ -136,8 +136,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         let (histories, place) = (self.histories.as_ref()?, self.table.look_up(id)?);
         let history = histories.get(place)?;
         let waits = self.failures.as_ref().map(|state| &state.waits);
+        let mut outcomes = history.attempts.iter().map(|attempt| attempt.outcome);
         Some(MessageFailure {
-            outcome: history.attempts.last()?.outcome,
+            outcome: outcomes.rfind(|it| matches!(it, AttemptOutcome::Returned(_)))?,
             reason: history.reason.clone(),
             waits_until: (waits.filter(|waits| waits.contains(place))).and_then(|it| it.until()),
         })
