@@ -1,7 +1,7 @@
 //! Data directories and backups of release 0.6.0 (commit c2f2eecd) open whole.
 //!
 //! It wrote them for a pika client, with its clock set to the year 2100 by libfaketime, so that no
-//! pause and no delay has ended.
+//! pause and no delay has ended. `quorum` has `x-isolate-poison-messages: false`, so that its rejects counted.
 //!
 //! Besides the common contents, the fixtures have those below. They were written once before the large
 //! messages made the journal flush to segments and checkpoints, and once afterwards. `PLACE` is
@@ -195,7 +195,7 @@ fn the_backup_of_a_standalone_node_is_restored_whole() {
 
 #[test]
 fn the_policy_files_of_a_standalone_node_are_still_in_effect() {
-    assert_unchanged_on_a_standalone_node(&RELEASE, 6);
+    assert_unchanged_on_a_standalone_node(&RELEASE, 4);
 }
 
 /// One test has all of this, because the clusters have the same addresses.
