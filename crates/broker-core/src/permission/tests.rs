@@ -417,3 +417,31 @@ fn permission_results_stay_valid_until_the_permission_version_changes() {
     });
     assert!(stage.metadata.permission_version() > before);
 }
+
+#[test]
+fn reading_the_default_dead_letters_needs_every_name_or_an_administrator() {
+    let queue = crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
+    let mut onward = Table::new();
+    onward.insert("x-dead-letter-exchange", "x");
+    let arguments = &onward;
+    for (read, tags, is_allowed) in [
+        (".*", "management", true),
+        (".+", "management", true),
+        ("^(?!payments)", "policymaker", false),
+        ("^sluicemq", "monitoring", false),
+        ("^sluicemq", "administrator", true),
+        ("^$", "administrator", false),
+    ] {
+        let mut fixture = PermissionFixture::with(".*", ".*", read);
+        fixture.put_user(&[tags]);
+        for operation in [
+            Operation::QueueRead { queue },
+            Operation::QueueDeclare { queue, arguments },
+        ] {
+            let checked = fixture.check_access(operation);
+            assert_eq!(checked.is_ok(), is_allowed, "{read} {tags} {operation:?}");
+        }
+        let passive = Operation::QueueDeclarePassive { queue };
+        assert_eq!(fixture.check_access(passive), Ok(()));
+    }
+}
