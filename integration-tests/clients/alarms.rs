@@ -57,9 +57,9 @@ enum Phase {
 
 const PHASES: [Phase; 6] = [
     Phase::Settings("memory: {high_watermark: 0}"),
-    Phase::Settings(""),
+    Phase::Settings("{}"),
     Phase::Settings("disk: {free_limit: 1000TiB}"),
-    Phase::Settings(""),
+    Phase::Settings("{}"),
     Phase::Memory(1),
     Phase::Memory(-1),
 ];

@@ -98,7 +98,7 @@ fn a_close_waits_for_the_end_of_an_alarm_and_heartbeats_continue() {
             "{received:?}"
         );
     }
-    settings.write("");
+    settings.write("{}");
     connection.wait_for(0, &["connection.close-ok"]);
     assert_eq!(broker.channel().ready("q"), 1);
 }

@@ -468,7 +468,7 @@ fn dead_letters_that_multiply_wait_for_the_end_of_a_disk_alarm() {
     channel.discard(&channel.get_soon("source"));
     expect_why(&broker.http(), "source", "each goes to several queues");
     assert_eq!(channel.ready("one"), 0);
-    settings.write("");
+    settings.write("{}");
     for copy in ["one", "two"] {
         channel.expect_ready(copy, 1);
     }

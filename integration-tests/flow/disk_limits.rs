@@ -90,7 +90,7 @@ fn the_store_limit_blocks_the_largest_queue_until_it_is_drained() {
     other.expect_deliveries(15);
     expect_resumed(&publisher);
     other.purge("small");
-    settings.write("");
+    settings.write("{}");
     let drained = json!({"used_bytes": 0, "limit_bytes": null, "percent": null, "reached": false});
     expect_usage(&http, "/store", drained);
 }

@@ -274,7 +274,7 @@ fn limits_of_memory_and_disk_change_while_the_broker_runs() {
         publisher.put("q", "x");
         let (blocked, _) = publisher.connection().wait_for(0, &["connection.blocked"]);
         assert_eq!(blocked.text(0), reason);
-        settings.write("");
+        settings.write("{}");
         publisher
             .connection()
             .wait_for(0, &["connection.unblocked"]);

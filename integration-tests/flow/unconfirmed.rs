@@ -106,7 +106,7 @@ fn an_alarm_only_delays_a_publisher_that_sends_more_than_can_be_parked() {
             (least..200_000).contains(&(parked[0] + parked[1])),
             "{parked:?}"
         );
-        settings.write("");
+        settings.write("{}");
         publisher.join().unwrap();
         assert_eq!(
             numbers(&control, "q", COUNT),
@@ -129,7 +129,7 @@ fn a_connection_that_is_not_read_outlives_its_heartbeat_timeout() {
     assert!(publisher.get("q").is_none());
     (0..3).for_each(|number| publisher.publish(&numbered("q", number, 2_000)));
     assert!(publisher.delivery_within(Duration::from_secs(4)).is_none());
-    settings.write("");
+    settings.write("{}");
     publisher.close();
     assert_eq!(numbers(&broker.channel(), "q", 3), [0, 1, 2]);
 }
@@ -193,7 +193,7 @@ fn an_orderly_stop_keeps_what_is_parked_and_what_is_left_in_the_socket() {
     assert_eq!(publisher.connection().expect_close(0).code, 320);
     drop(publisher);
     broker.wait_for_exit();
-    settings.write("");
+    settings.write("{}");
     broker.restart();
     expect_given_up(&broker, 40, "node_stopped");
     redrive(&broker);

@@ -240,7 +240,7 @@ fn jobs_outlast_their_timeout_and_a_stop_during_an_alarm() {
     assert_eq!(worker.connection().expect_close(0).code, 320);
     drop(worker);
     broker.wait_for_exit();
-    settings.write("");
+    settings.write("{}");
     broker.restart();
     assert_eq!(numbers(&broker.channel(), "jobs", 3), [0, 1, 2]);
 }
