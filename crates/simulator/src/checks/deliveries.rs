@@ -108,7 +108,9 @@ fn judge(timeline: &Timeline, earlier: &[Delivery<'_>], next: &Delivery<'_>) -> 
     let mut report = |check, text: &str| found.push(Violation::of_message(check, next.entry, text));
     let (queue, count) = (next.entry.queue, next.count);
     // The deliveries include this one.
-    if timeline.was_delivered(next.entry.message, count as usize + 1, next.entry.at) == Some(false)
+    if count > 0
+        && timeline.was_delivered(next.entry.message, count as usize + 1, next.entry.at)
+            == Some(false)
     {
         report(
             Check::ExtraCount,

@@ -7,7 +7,7 @@ use broker_core::queue::RemovalReason;
 
 use super::removals::in_the_end;
 use super::{FIRST, History, PUBLISHER, again};
-use crate::history::CopyStep::Arrived;
+use crate::history::CopyStep::{Arrived, Dispatched};
 use crate::history::Step::{Acked, Nacked, Plain, Published, ResultOf};
 use crate::history::{Check, Event, MessageId, Place};
 use crate::queues::Queue;
@@ -174,7 +174,12 @@ fn an_ack_becomes_a_requeue_only_while_a_publish_before_it_waits() {
             .in_queue(Queue::Results)
     };
     let stored = || waiting().copy_step(RESULT, Arrived);
-    let redelivered = |history: History| history.in_queue(Queue::Jobs).steps(3, JOB, &[again(1)]);
+    let redelivered = |history: History| {
+        history
+            .in_queue(Queue::Jobs)
+            .copy_step(JOB, Dispatched)
+            .steps(3, JOB, &[again(1)])
+    };
     redelivered(waiting().wait(1_500).given_up(RESULT, HoldTimeout)).violates(&[Check::Duplicate]);
     redelivered(waiting().then(Event::Closing(WORKER))).violates(&[]);
     redelivered(stored().then(Event::Closing(WORKER))).violates(&[Check::Duplicate]);

@@ -95,7 +95,7 @@ pub(super) fn all() -> Vec<Script> {
                 set_limit: None,
                 ..poison
             },
-            &[Expect(Suspect)],
+            &[ExpectWithin(Duration::from_secs(30), Suspect)],
         ),
         poisoned(
             "poison-job-in-failover",
