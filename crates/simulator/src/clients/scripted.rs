@@ -57,6 +57,7 @@ pub(crate) fn role_of(act: &Act, queue: Queue) -> Role {
         Act::Get => Role::Poller(queue),
         Act::Consume
         | Act::Settle(_)
+        | Act::RequeueAll
         | Act::Annotate
         | Act::Throttle
         | Act::Forward
@@ -179,6 +180,11 @@ async fn perform(
                     worker::commit_next_step(connection, workload, tag, job).await?;
                 }
                 (None, _) => report_no_message(act, workload),
+            }
+        }
+        Act::RequeueAll => {
+            for (tag, message) in connection.received(|own| std::mem::take(&mut own.deliveries)) {
+                consumer::send_settlement(connection, tag, message, Step::Requeued).await?;
             }
         }
         Act::Annotate => annotate(connection).await?,

@@ -35,7 +35,9 @@ pub(crate) enum Act {
     Consume,
     /// Settles the consumer's oldest delivery.
     Settle(Step),
-    /// Extends the timeout of that delivery, gives a reason for its settlement, and chooses its retry time.
+    /// Requeues all its deliveries in one turn, the oldest first.
+    RequeueAll,
+    /// Extends the timeout of its oldest delivery, gives a reason for its settlement, and chooses its retry time.
     Annotate,
     /// Pauses and resumes the consumer, and changes its prefetch.
     Throttle,

@@ -8,7 +8,7 @@ use super::Script;
 use crate::history::Request::Delete;
 use crate::plan::Fault::Kill;
 use crate::plan::operations::Act::{
-    Close, Consume, OpenRoutes, Process, Publish, PublishLarge, Send,
+    Close, Consume, OpenRoutes, Process, Publish, PublishLarge, RequeueAll, Send,
 };
 use crate::plan::operations::{CLIENT, LEADER};
 use crate::queues::Queue::{
@@ -52,7 +52,8 @@ fn exhaust(messages: usize) -> [Instruction; 7] {
         Do(LEADER, Close),
         Do(LEADER, Consume),
         Expect(Deliveries(2 * messages)),
-        Do(LEADER, Close),
+        // A close would make them suspects.
+        Do(LEADER, RequeueAll),
     ]
 }
 
