@@ -23,7 +23,7 @@ use self::contents::{compare_members, compare_streams, is_pipeline_empty, laggin
 use self::health::{
     has_new_message, has_no_open_conversion, has_release_flag, health, is_source_read,
 };
-use crate::checks::{Setup, has_pending_plain, pending_from_deleted};
+use crate::checks::{Setup, has_pending_plain, has_slowed_loop, pending_from_deleted};
 use crate::clients::{self, Role};
 use crate::cluster::{Cluster, Status};
 use crate::environment::scheduler::now;
@@ -32,7 +32,7 @@ use crate::history::{self, Check, Event, Step, Unmet};
 use crate::node::Task;
 use crate::pipeline::{Action, FILL_TIME, Pipeline, Setting, StageKind};
 use crate::plan::{Course, Finale, Machine, Plan, REMOTE, Scenario};
-use crate::queues::Queue;
+use crate::queues::{Queue, Trouble};
 
 /// How long the cluster may take to reach a state that the director waits for.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -47,6 +47,7 @@ const CATCH_UP_MESSAGES_MIN: usize = 1_000;
 /// How long a member may take to catch up, however steadily it gains.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(600);
 
+const LONG_OUTAGE_MAX: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Runs the plan. Returns whether it came to the end, with all queues empty.
@@ -96,6 +97,12 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         status = wait_for(cluster, health)?;
         history::record(Event::Recovered);
     }
+    if let Some(failing) = plan.failing()
+        && failing.trouble == Trouble::Outage
+        && !failing.counts_failures()
+    {
+        run_long_outage(cluster, Queue::Failing(failing));
+    }
     if plan.finale == Finale::Resize {
         resize::shrink_and_grow(cluster)?;
     }
@@ -105,6 +112,16 @@ fn run_phases(cluster: &mut Cluster) -> Result<(), Unmet> {
         cluster.workload.set_pipeline_drained();
     }
     drain_queues(cluster)
+}
+
+/// Lets the workers fail until their loop is slowed, which takes longer than most episodes. `hot-loop` judges it.
+fn run_long_outage(cluster: &mut Cluster, queue: Queue) {
+    let end = now() + LONG_OUTAGE_MAX;
+    cluster.workload.set_outage(true);
+    while now() < end && !history::read(|records| has_slowed_loop(records, queue)) {
+        cluster.run_until(now() + Duration::from_secs(1));
+    }
+    cluster.workload.set_outage(false);
 }
 
 /// Compares the members, and waits until the consumers have emptied all queues.
