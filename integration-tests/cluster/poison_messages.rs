@@ -18,7 +18,7 @@ fn fill(channel: &Channel, is_single_active: bool) {
     channel.put_all("q", (0..JOBS).map(|number| number.to_string()));
 }
 
-/// Processes jobs until the last one, or until it crashes at the poison job. Returns whether it has crashed.
+/// Processes jobs until all healthy ones are done, or until it crashes at the poison job. Returns whether it has crashed.
 fn work(worker: &Channel, done: &mut Vec<usize>) -> bool {
     worker.consume(&ConsumerSpec::of("q"));
     loop {
@@ -31,7 +31,7 @@ fn work(worker: &Channel, done: &mut Vec<usize>) -> bool {
         }
         worker.ack(&delivery);
         done.push(job);
-        if job == JOBS - 1 {
+        if done.len() == JOBS - 1 {
             return false;
         }
     }
@@ -79,13 +79,18 @@ fn only_the_poison_job_is_dead_lettered_and_its_attempts_show_its_company() {
 }
 
 #[test]
-fn the_order_is_kept_through_a_failover() {
+fn a_failover_costs_no_healthy_job_and_a_single_active_consumer_keeps_its_order() {
     for is_single_active in [true, false] {
         let mut cluster = TestCluster::start();
         fill(&cluster.channel(1), is_single_active);
         let leader = cluster.leader("q", 1);
         let [near, _] = others(leader);
-        assert_eq!(work_all(&mut cluster, near, Some(leader)).0, healthy_jobs());
+        let (mut done, _) = work_all(&mut cluster, near, Some(leader));
+        if !is_single_active {
+            // The new leader keeps what a client of the silent node may hold, and serves later jobs.
+            done.sort_unstable();
+        }
+        assert_eq!(done, healthy_jobs(), "single active: {is_single_active}");
         let reader = cluster.channel(near);
         reader.expect_ready("dead", 1);
         assert_eq!(reader.take_all("dead"), [POISON.to_string()]);

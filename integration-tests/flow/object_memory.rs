@@ -87,7 +87,7 @@ impl Scene {
             let clients = Vec::from_iter((0..6).map(|_| scope.spawn(list)));
             let lengths = clients
                 .into_iter()
-                .filter_map(|client| client.join().unwrap());
+                .filter_map(|client| client.join().expect("No client panics."));
             let lengths = Vec::from_iter(lengths);
             assert!(!lengths.is_empty() && lengths.iter().all(|len| *len == rows));
         });

@@ -70,7 +70,7 @@ USUAL = [
     Scenario(poison, Worker(PIKA, "raise")),
     Scenario(poison, Worker(AMQPLIB, "nack"), SMALL_LIMIT),
     Scenario(poison, Worker(PIKA, "raise", prefetch=0), SMALL_LIMIT),
-    Scenario(poison, Worker(AIO_SERIAL, "raise"), SMALL_LIMIT),
+    Scenario(poison, Worker(AIO_SERIAL, "raise")),
     Scenario(poison, Worker(PIKA, "kill", prefetch=1), SMALL_LIMIT),
     Scenario(poison, Worker(AMQPLIB, "kill", prefetch=0), SMALL_LIMIT),
     Scenario(poison, Worker(AMQPLIB, "hang"), SMALL_LIMIT),
@@ -115,7 +115,9 @@ def matrix() -> Iterator[Scenario]:
             yield Scenario(deploys, deploying(program, prefetch), limit)
         for fault in faults:
             worker = Worker(program, fault, prefetch)
-            limit = None if fault == "reject" else SMALL_LIMIT
+            # An iterator of aio-pika nacks its prefetch as it ends, which counts under a set limit.
+            nacks_prefetch = (program, fault) == (AIO_SERIAL, "raise")
+            limit = None if fault == "reject" or nacks_prefetch else SMALL_LIMIT
             for other in (prefetch,) if program == CELERY else (1, prefetch, 0):
                 yield Scenario(poison, Worker(program, fault, other), limit)
             is_requeue = fault in ("nack", "reject")
