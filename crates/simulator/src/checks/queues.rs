@@ -25,7 +25,6 @@ pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
 }
 
 /// Each consumer gets the new messages of each publisher in order, even those that were nacked.
-
 fn check_order(timeline: &Timeline, violations: &mut Vec<Violation>) {
     let mut received: BTreeMap<_, Vec<&Entry>> = BTreeMap::new();
     for entry in timeline
