@@ -1,9 +1,11 @@
 """Carries out the steps of a program, in a virtual host of its own."""
 
+import contextlib
+
 from pika import spec
 
 from actions import REQUEUES, Actions, details, ended, send_answer
-from client import NoAnswerError
+from benchmark_kit import BenchmarkError
 from observer import Guide, Observer, Patience, Target, Trace
 from reactions import Reactions
 from topology import Program, Step, Topology, has_timers
@@ -21,24 +23,22 @@ class Application:
         self._messages = 0
 
     async def run(self) -> Trace:
-        await self.act.target.api.add_vhost(self.act.vhost)
+        target, observer, vhost = self.act.target, self.act.observer, self.act.vhost
         try:
-            await self.act.observer.client.connect(self.act.target.amqp_ports[0], self.act.vhost)
+            await target.api.add_vhost(vhost)
+            await observer.client.connect(target.amqp_ports[0], vhost)
             for step in self.program:
                 await getattr(self, f"_{step['do']}")(step)
                 await self.reactions.answer_all()
             await self.act.close_all()
             await self._empty_queues()
-        except NoAnswerError as error:
-            seen = {"did": f"wait in vain for the reply to {error}"}
-            self.act.observer.trace.append(seen)
-            self.act.add_action("wait", [])
-            self.act.observer.guide.check(len(self.act.observer.trace) - 1, seen)
         finally:
-            for client in (*self.act.clients.values(), self.act.observer.client):
+            for client in (*self.act.clients.values(), observer.client):
                 client.drop()
-            await self.act.target.api.delete(f"vhosts/{self.act.vhost}")
-        return self.act.observer.trace
+            # A virtual host that stays is in no other program's way.
+            with contextlib.suppress(BenchmarkError, OSError):
+                await target.api.delete(f"vhosts/{vhost}")
+        return observer.trace
 
     async def _declare(self, step: Step) -> None:
         queue, arguments, flag = step["queue"], step["arguments"], step.get("auto_delete", False)

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from pika import frame, spec
 
+from benchmark_kit import BenchmarkError
 from benchmark_kit.brokers import TIMEOUT_SECONDS
 from topology import BODY_BYTES, Table
 
@@ -18,10 +19,6 @@ Method = Any
 Properties = Any
 
 CAPABILITIES = {"consumer_cancel_notify": True, "basic.nack": True, "publisher_confirms": True}
-
-
-class NoAnswerError(Exception):
-    """The broker did not answer a request."""
 
 
 @dataclasses.dataclass
@@ -81,14 +78,15 @@ class Client(asyncio.Protocol):
         self._unsent += frame.ProtocolHeader().marshal()
         await self._next_reply()
         login = spec.Connection.StartOk({"capabilities": CAPABILITIES}, "PLAIN", "\0guest\0guest")
-        limits = await self.call(login)
-        self.send(spec.Connection.TuneOk(limits.channel_max, limits.frame_max, 0))
-        await self.call(spec.Connection.Open(vhost))
+        if limits := await self.call(login):
+            self.send(spec.Connection.TuneOk(limits.channel_max, limits.frame_max, 0))
+        if not await self.call(spec.Connection.Open(vhost)):
+            raise BenchmarkError("the broker refused a connection")
 
     async def open(self, mode: Method = None) -> None:
         """Opens a channel. `mode` is `confirm.select` or `tx.select`."""
         self.channel += 1
-        self.is_open = True
+        self.is_open = self.is_connected
         await self.call(spec.Channel.Open())
         if mode:
             await self.call(mode)
@@ -137,7 +135,7 @@ class Client(asyncio.Protocol):
         try:
             return await self._next_reply()
         except TimeoutError:
-            raise NoAnswerError(method.NAME) from None
+            raise BenchmarkError(f"no reply to {method.NAME}") from None
 
     async def _next_reply(self) -> Method:
         self.flush()

@@ -3,6 +3,7 @@
 import dataclasses
 
 from application import Application
+from benchmark_kit import BenchmarkError
 from difference import Difference
 from observer import Guide, Patience, Round, Target, Trace
 from rules import Rule
@@ -84,6 +85,9 @@ async def replay(
             seen.append({"did": "nothing more"})
     except DivergedError:
         pass
+    except (BenchmarkError, OSError) as error:
+        application.act.add_action("error", [])
+        seen.append({"did": f"gave up: {error}"})
     difference = guide.difference(len(seen) - 1, seen[-1]) if seen else None
     rule = guide.explanation(difference) if difference else None
     return Outcome(seen, difference, guide.amending, rule)

@@ -8,11 +8,12 @@ import asyncio
 import contextlib
 import dataclasses
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any
 
 from pika import spec
 
+from benchmark_kit.brokers import wait_until
 from benchmark_kit.cluster import Node
 from client import Client
 from topology import SHORT_MS, Table
@@ -48,14 +49,10 @@ class Target:
         self._probes_begun = self._probes_ended = 0
 
     @contextlib.asynccontextmanager
-    async def probing(self) -> Any:
-        await self.api.add_vhost(PROBE_VHOST)
-        await self._prober.connect(self.amqp_ports[-1], PROBE_VHOST)
-        await self._prober.open()
-        quorum = {"x-queue-type": "quorum"}
-        await self._prober.call(spec.Queue.Declare(queue="probe", durable=True, arguments=quorum))
+    async def probing(self) -> AsyncIterator[None]:
+        await self.probe()
         try:
-            yield self
+            yield
         finally:
             self._prober.drop()
 
@@ -65,8 +62,19 @@ class Target:
         async with self._probing:
             if self._probes_ended <= begun:
                 self._probes_begun += 1
-                await self._prober.call(spec.Queue.Purge(queue="probe"))
+                await wait_until(f"a probe of {self.name}", self._try_probe)
                 self._probes_ended = self._probes_begun
+
+    async def _try_probe(self) -> object:
+        prober = self._prober
+        if not prober.is_open:
+            prober.drop()
+            await self.api.add_vhost(PROBE_VHOST)
+            await prober.connect(self.amqp_ports[-1], PROBE_VHOST)
+            await prober.open()
+            quorum = {"x-queue-type": "quorum"}
+            await prober.call(spec.Queue.Declare(queue="probe", durable=True, arguments=quorum))
+        return await prober.call(spec.Queue.Purge(queue="probe"))
 
 
 class Guide:

@@ -44,9 +44,10 @@ class Trials:
         for target in self.targets:
             outcome = first = await self._replay(case, target, BRISK)
             for _ in range(REPETITIONS):
-                # A busy machine can make a run go on too early, or give up too early.
+                # On a busy machine, a run can go on or give up too early, or meet an election.
                 if not outcome.has_failed:
                     break
+                await target.probe()
                 if self.rabbitmq:
                     case.trace = await record(case.program, self.rabbitmq, CAREFUL)
                 outcome = await self._replay(case, target, CAREFUL)
