@@ -220,7 +220,7 @@ class Steps:
             step["queue"] = self.choose.pick(*self.work_queues)
         if self.exchange_type == "headers":
             match = self.choose.pick("any", "all")
-            fields = self.choose.pick({"k": 1}, {"k": 1, "l": "v"}, {"k": 2}, {})
+            fields: Table = self.choose.pick({"k": 1}, {"k": 1, "l": "v"}, {"k": 2}, {})
             return step | {"arguments": {"x-match": match, **fields}}
         return step | {
             "key": self.choose.pick(*PATTERNS if self.exchange_type == "topic" else KEYS)
