@@ -102,6 +102,18 @@ def keeps_messages_under_a_new_limit(difference: Difference) -> bool:
     )
 
 
+def counts_no_removed_expiration(difference: Difference) -> bool:
+    """RabbitMQ counts the bytes of the `expiration` that it has removed from a dead letter."""
+    return any("expiration=" in action.details for action in difference.actions) and any(
+        "." in queue
+        and difference.topology.quorum_overflow(queue) == "drop-head"
+        and "max-length-bytes" in difference.topology.settings(queue)
+        and difference.surplus(queue) < 0
+        and difference.is_confined_to(queue)
+        for queue in difference.queues()
+    )
+
+
 def counts_a_nack(difference: Difference) -> bool:
     return any(
         action.topology.settings(delivery.queue).get("delivery-limit", -1) >= 0
@@ -200,6 +212,7 @@ RULES = [
         "reject-publish-dlx", "`reject-publish-dlx` on a quorum queue", dead_letters_the_new_message
     ),
     Rule("new-limit", "A policy with a lower length limit", keeps_messages_under_a_new_limit),
+    Rule("dead-letter-size", "The size of a dead letter", counts_no_removed_expiration),
     Rule("nack-counts", "A nack or a recover", counts_a_nack),
     Rule("suspects", "A channel ends", keeps_suspects),
     Rule("delivery-limit-loop", "A retry loop through the delivery limit", keeps_a_looping_message),
