@@ -21,6 +21,10 @@ class FoundError(Exception):
     """Tells Hypothesis that a program fails."""
 
 
+class OutOfTime(BaseException):
+    """Ends the shrinking. Hypothesis would take an `Exception` for another failure."""
+
+
 def new_test(check: Callable[[Program], None], database: Any = None) -> Any:
     settings = hypothesis.settings(
         database=database,
@@ -58,7 +62,9 @@ def shrink(seed: int, fails: Callable[[Program], bool], seconds: float) -> Progr
     def check(program: Program) -> None:
         nonlocal simplest
         key = json.dumps(program)
-        if key not in verdicts and time.monotonic() < end:
+        if key not in verdicts:
+            if time.monotonic() > end:
+                raise OutOfTime
             verdicts[key] = fails(program)
         if verdicts.get(key):
             simplest = program
@@ -67,6 +73,6 @@ def shrink(seed: int, fails: Callable[[Program], bool], seconds: float) -> Progr
     test = new_test(check, InMemoryExampleDatabase())
     with contextlib.suppress(FoundError):
         try_seed(test, seed)
-    with contextlib.suppress(FoundError):
+    with contextlib.suppress(FoundError, OutOfTime):
         test()
     return simplest
