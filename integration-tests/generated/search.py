@@ -67,7 +67,7 @@ def shrink(seed: int, fails: Callable[[Program], bool], seconds: float) -> Progr
                 raise OutOfTime
             verdicts[key] = fails(program)
         if verdicts.get(key):
-            simplest = program
+            simplest = min(program, simplest, key=lambda each: len(json.dumps(each)))
             raise FoundError
 
     test = new_test(check, InMemoryExampleDatabase())
