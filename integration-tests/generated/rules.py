@@ -186,22 +186,6 @@ def refuses_a_dead_letter(difference: Difference) -> bool:
     )
 
 
-def counts_a_nack_in_a_classic_queue(difference: Difference) -> bool:
-    """The count that delays a classic queue's retries goes with the dead letter, and flags it."""
-    nacked = {
-        delivery.number
-        for action in difference.actions
-        for way, delivery in action.ends
-        if way in ("nack", "recover") and not action.topology.is_quorum(delivery.queue)
-    }
-    counts = dict.fromkeys(("redelivered", ACQUIRED, "x-delivery-count"))
-    pairs = difference.unequal_deliveries()
-    return len(pairs) == len(difference.keys()) and all(
-        "x-death" in theirs and theirs["message"] in nacked and theirs | counts == ours | counts
-        for theirs, ours in pairs
-    )
-
-
 RULES = [
     Rule("history-headers", "The headers of a dead letter", amends=without_history_headers),
     Rule(
@@ -220,5 +204,4 @@ RULES = [
     Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
     Rule("dead-letter-for-full-queue", None, refuses_a_dead_letter),
-    Rule("classic-nack-counts", None, counts_a_nack_in_a_classic_queue),
 ]

@@ -92,7 +92,9 @@ impl QueueRules {
                 || settings.drops_by_source && settings.message_ttl_ms.is_none(),
             expires_ms: settings.expires_ms.unwrap_or(NO_LIMIT),
             delivery_limit: settings.delivery_limit,
-            ignores_nacks: settings.ignores_nacks,
+            // A classic queue needs that count only to let the delay of a retry grow.
+            ignores_nacks: settings.ignores_nacks
+                || kind == QueueKind::Classic && settings.delayed_retry.is_none(),
             isolates: settings.isolate_poison_messages,
             expire_anywhere: settings.expire_anywhere,
             records_acks: settings.record_acks,

@@ -600,7 +600,11 @@ impl Naive {
             cause,
             ReturnCause::Reject | ReturnCause::ChannelClosed | ReturnCause::ConnectionLost
         );
-        let counts = self.settings.delivery_limit_counts == DeliveryLimitCounts::Returns || failure;
+        let is_plain_nack = matches!(cause, ReturnCause::Nack | ReturnCause::Recover)
+            && self.kind == QueueKind::Classic
+            && self.settings.delayed_retry.is_none();
+        let counts_returns = self.settings.delivery_limit_counts == DeliveryLimitCounts::Returns;
+        let counts = failure || counts_returns && !is_plain_nack;
         if counts && *call == Call::Deadline {
             self.timed_out.insert(giver, self.now);
         }

@@ -144,6 +144,14 @@ mod tests {
     }
 
     #[test]
+    fn a_classic_queue_without_delayed_retries_counts_no_nack() {
+        let settings = QueueSettings::of_kind(QueueKind::Classic, &QuorumDefaults::default());
+        let rules = QueueRules::new(QueueKind::Classic, &settings);
+        let counted = [Nack, Recover, Reject].map(|cause| counts(&rules, cause.into()));
+        assert_eq!(counted, [false, false, true]);
+    }
+
+    #[test]
     fn only_a_loop_that_no_limit_ends_is_slowed() {
         let wait = |rules: &QueueRules, case| match judge(rules, &case).1 {
             Outcome::Slow(wait) => wait.0,
