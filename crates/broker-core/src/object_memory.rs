@@ -15,10 +15,8 @@
 //! Nodes have different watermarks, and stored objects must always load. The limit is therefore
 //! checked before a change is proposed, and never when it is applied.
 
-mod policy_texts;
 pub mod sizes;
 
-pub use self::policy_texts::check_policy_texts;
 pub use self::sizes::Size;
 use crate::accounting::release;
 use crate::names::VhostName;

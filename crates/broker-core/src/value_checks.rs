@@ -4,15 +4,17 @@
 //! The checks run before a change is proposed, never when it is applied. Logs hold changes that an
 //! earlier release accepted, and every node and every replay must apply those in the same way.
 
+mod policy_texts;
+
 use std::fmt::Display;
 
 use amqp::{SHORT_STRING_BYTES_MAX, TABLE_DEPTH_MAX, Table};
 
+pub use self::policy_texts::check_policy_texts;
 use crate::arguments::{MAX_CONSUMERS, MAX_WAIT, check_positive, initial_offset};
 use crate::federation;
 use crate::metadata::{Metadata, MetadataChange};
 use crate::names::VhostName;
-use crate::object_memory::check_policy_texts;
 use crate::policy::{self, PolicyForm};
 use crate::policy_value::PolicyValue;
 use crate::refusal::{PolicyError, Refusal, Result};

@@ -4,8 +4,8 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use broker_core::desired_state::DesiredState;
 use broker_core::metadata::MetadataChange;
-use broker_core::object_memory::check_policy_texts;
 use broker_core::object_memory::sizes::PLANNED_OBJECT_BYTES;
+use broker_core::value_checks::check_policy_texts;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::access::Caller;
