@@ -18,7 +18,7 @@ use crate::error::{ApiError, Result};
 use crate::http::charged_json;
 use crate::http::flags::boolean_of_text;
 use crate::http::name_filter::NameFilter;
-use crate::state::memory_budget::Reservation;
+use crate::state::memory_budget::{MemoryBudget, Reservation};
 
 /// The page size if the query does not give one.
 const PAGE_SIZE_DEFAULT: usize = 100;
@@ -69,6 +69,11 @@ impl<S: Send + Sync> FromRequestParts<S> for ListQuery {
 }
 
 impl ListQuery {
+    /// Returns the request's reservation. A second one would compete with it for the same response.
+    pub(crate) fn reservation(&self, budget: &MemoryBudget) -> Reservation {
+        self.memory.clone().unwrap_or_else(|| budget.reservation())
+    }
+
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.pairs
             .iter()

@@ -25,7 +25,7 @@ pub(super) async fn browse(api: Api, stream: QueueId, query: ListQuery) -> Resul
     let from = start(&query, count)?;
     let found = api.broker().browse_stream(stream, from, count).await?;
     run_blocking(move || {
-        let memory = api.memory().reservation();
+        let memory = query.reservation(api.memory());
         let (mut messages, mut bytes) = (Vec::new(), 0);
         for message in found {
             if bytes >= api.memory().message_bytes_max() {

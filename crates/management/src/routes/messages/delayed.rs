@@ -97,7 +97,7 @@ pub(crate) fn local_page(
     query: &ListQuery,
 ) -> Result<Vec<QueuedMessage>> {
     let options = PeekOptions::parse(query)?;
-    read(api, store, &options, &api.memory().reservation())
+    read(api, store, &options, &query.reservation(api.memory()))
 }
 
 fn read(

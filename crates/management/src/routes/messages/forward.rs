@@ -121,7 +121,7 @@ async fn run_locally(operation: QueueOperation, api: Api, query: ListQuery) -> R
             "the queue currently has no leader; try again later".into(),
         ));
     }
-    let memory = api.memory().reservation();
+    let memory = query.reservation(api.memory());
     match work {
         QueueOperationKind::Groups => groups::list_locally(&record, api).await,
         QueueOperationKind::Discard(request) | QueueOperationKind::DiscardDelayed(request) => {
