@@ -11,7 +11,7 @@ fn prefetch_limits_what_a_consumer_holds_and_credit_counts_at_once() {
         publish a b c d => c1:a c1:b
         ack b => b!acked c1:c
         expect unacked 2 ready 1
-        nack a => a^ c1:a*(1,1)
+        nack a => a^ c1:a*(0,1)
         ",
     );
 }

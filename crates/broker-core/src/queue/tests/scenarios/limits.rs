@@ -13,7 +13,7 @@ fn drop_head_drops_the_oldest_ready_message() {
         enqueue c d
         enqueue e => c~maxlen
         expect ready 2 unacked 2
-        nack a b => a^ b^ a~maxlen(1,1) b~maxlen(1,1)
+        nack a b => a^ b^ a~maxlen b~maxlen
         order d e
         ",
     );

@@ -25,7 +25,7 @@ fn classic_requeue_goes_back_to_the_original_place() {
         enqueue a b c d e
         get h => h:a
         nack a => a^
-        get h => h:a*(1,1)
+        get h => h:a*(0,1)
         get h => h:b
         get h => h:c
         get h => h:d
@@ -104,7 +104,7 @@ fn redelivered_is_set_only_for_messages_that_were_delivered() {
         consumer c1 prefetch=1 => c1:a
         close c1 => a^
         consumer c2 => c2:a*(1,1) c2:b
-        recover a => a^ c2:a*(2,2)
+        recover a => a^ c2:a*(1,2)
         ",
     );
 }
@@ -117,7 +117,7 @@ fn a_dead_letter_that_meets_a_waiting_consumer_of_a_classic_queue_is_not_redeliv
         consumer c1 prefetch=1
         publish a acquired=1 => c1:a
         publish b acquired=1 => -
-        nack a => a^ c1:a*(1,2)
+        nack a => a^ c1:a*(0,2)
         ack a => a!acked c1:b*(0,1)
         ",
     );

@@ -38,11 +38,11 @@ fn returns_by_several_consumers_or_in_a_longer_time_are_no_loop() {
         queue classic
         consumer c1 prefetch=1
         publish a => c1:a
-        nack a => a^ c1:a*(1,1)
-        nack a => a^ c1:a*(2,2)
-        nack a => a^ c1:a*(3,3)
+        nack a => a^ c1:a*(0,1)
+        nack a => a^ c1:a*(0,2)
+        nack a => a^ c1:a*(0,3)
         settings poison=2
-        nack a => poison(c1,a,4) a^ c1:a*(4,4)
+        nack a => poison(c1,a,4) a^ c1:a*(0,4)
         ",
     );
 }
