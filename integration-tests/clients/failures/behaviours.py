@@ -118,7 +118,7 @@ def bad_jobs(scene: Scene, worker: Worker, limit: int | None, jobs: int = 100) -
 
 
 def one_customer(scene: Scene, worker: Worker, _limit: None) -> None:
-    """A few jobs are nacked far more often than the default limit. They stay, and the others run."""
+    """A few jobs are nacked far beyond the default limit. They stay, and the others run."""
     scene.bad = set(range(0, JOBS, JOBS // 4))
     scene.publish(JOBS)
     service = scene.start(worker)
