@@ -63,19 +63,17 @@ fn excuses_suspect(
     let lower = earlier.iter().rfind(|own| own.count < next.count);
     let since = lower.map_or(publish.at, |own| own.entry.at);
     let queue = next.entry.queue;
-    let is_interrupted = |reject: &Entry| {
-        let time = reject.at..reject.at + CLOSING_REJECT_WAIT + COMMITTED_AFTER;
-        reject.step == Step::Requeued && timeline.has_failover(queue, time)
-    };
-    timeline.excuses(
-        Excuse::Suspect,
-        timeline.has_ended_channel(queue, since..next.entry.at),
-    ) || timeline.excuses(
-        Excuse::ForgottenFailures,
-        lower
-            .and_then(|own| own.settled)
-            .is_some_and(is_interrupted),
-    )
+    let settled = lower.and_then(|own| own.settled);
+    let reject = settled.filter(|settled| settled.step == Step::Requeued);
+    let wait = |reject: &Entry| reject.at..reject.at + CLOSING_REJECT_WAIT + COMMITTED_AFTER;
+    // For the leader, a channel also ends when the cluster gives up on its node.
+    let has_ended = timeline.has_ended_channel(queue, since..next.entry.at)
+        || reject.is_some_and(|reject| timeline.is_disturbed(reject, wait(reject)));
+    timeline.excuses(Excuse::Suspect, has_ended)
+        || timeline.excuses(
+            Excuse::ForgottenFailures,
+            reject.is_some_and(|reject| timeline.has_failover(queue, wait(reject))),
+        )
 }
 
 /// Returns whether the delivery may be that of another copy, which clients cannot tell from the first.
