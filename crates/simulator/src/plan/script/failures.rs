@@ -17,6 +17,8 @@ use crate::queues::{Failing, Order, Queue, Trouble};
 const JOBS: usize = 10;
 /// More than one worker can hold beside a poison job.
 const NEIGHBOURS: usize = 60;
+/// More than the workers finish while a poison job uses up the default limit. Alone, it would be no suspect.
+const BACKLOG: usize = 600;
 const FAILOVER: [Instruction; 2] = [Begin(Kill(LEADER)), Expect(Failover)];
 const EMPTY: Instruction = Expect(Messages(OTHER, 0));
 
@@ -89,13 +91,14 @@ pub(super) fn all() -> Vec<Script> {
         exhausting("outage-with-rejects", outage(Reject)),
         exhausting("outage-with-set-limit", limited(Nack)),
         exhausting("outage-with-crashes", limited(Crash)),
-        poisoned(
+        script(
             "poison-job",
             Failing {
                 set_limit: None,
                 ..poison
             },
-            &[ExpectWithin(Duration::from_secs(30), Suspect)],
+            BACKLOG,
+            &[&[Expect(Suspect), drained.clone(), Expect(Deaths(1))]],
         ),
         poisoned(
             "poison-job-in-failover",
