@@ -46,14 +46,26 @@ def go_through_outage(scene: Scene, worker: Worker, seconds: int) -> float:
     return lasted_s
 
 
+def failures_in_loop(failures: list[int]) -> list[int]:
+    """Returns the failures after the last fast one. Until then, a fast job ends the waits of all."""
+    tried: Counter[int] = Counter()
+    first = 0
+    for number, job in enumerate(failures, 1):
+        tried[job] += 1
+        if tried[job] <= FAST_REQUEUES:
+            first = number
+    return failures[first:]
+
+
 def outage(scene: Scene, worker: Worker, _limit: None, seconds: int = 5) -> None:
     """Every job is nacked for a while, under the default limit. None is lost or overtaken."""
     lasted_s = go_through_outage(scene, worker, seconds)
     leaders = min(len(scene.nodes), 2)
     tried = Counter(scene.failures)
     assert len(tried) <= leaders * worker.prefetch, f"{len(tried)} jobs of the backlog were tried"
-    most = leaders * (FAST_REQUEUES + SLOWING_REQUEUES) + lasted_s
-    assert max(tried.values()) <= most, f"the jobs failed in a hot loop: {tried.most_common(3)}"
+    slowed = Counter(failures_in_loop(scene.failures))
+    most = leaders * SLOWING_REQUEUES + lasted_s
+    assert max(slowed.values(), default=0) <= most, f"a hot loop: {slowed.most_common(3)}"
     if worker.prefetch == 1:
         assert list(scene.done) == sorted(scene.done), "a job was overtaken"
 
