@@ -19,16 +19,12 @@ fn fill(channel: &Channel, is_single_active: bool) {
 }
 
 /// Processes jobs until all healthy ones are done, or until it crashes at the poison job. Returns whether it has crashed.
-fn work(worker: &Channel, is_single_active: bool, done: &mut Vec<usize>) -> bool {
+fn work(worker: &Channel, done: &mut Vec<usize>) -> bool {
     worker.consume(&ConsumerSpec::of("q"));
     loop {
         let delivery = worker.expect_delivery();
         let job = delivery.text().parse().expect("A number.");
         if job == POISON {
-            if is_single_active {
-                // Its deliveries would return behind any returned ones that it has not been sent yet.
-                worker.expect_ready("q", 0);
-            }
             worker.sync();
             worker.connection().drop_socket();
             return true;
@@ -46,14 +42,9 @@ fn healthy_jobs() -> Vec<usize> {
 }
 
 /// Runs workers on a node until all healthy jobs are done. Returns those, and the number of crashes.
-fn work_all(
-    cluster: &mut TestCluster,
-    node: u64,
-    is_single_active: bool,
-    killed: Option<u64>,
-) -> (Vec<usize>, u32) {
+fn work_all(cluster: &mut TestCluster, node: u64, killed: Option<u64>) -> (Vec<usize>, u32) {
     let (mut done, mut crashes) = (Vec::new(), 0);
-    while work(&cluster.channel(node), is_single_active, &mut done) {
+    while work(&cluster.channel(node), &mut done) {
         crashes += 1;
         // Otherwise the next worker could get later jobs before the last one's have returned.
         cluster.channel(node).expect_consumers("q", 0);
@@ -70,7 +61,7 @@ fn only_the_poison_job_is_dead_lettered_and_its_attempts_show_its_company() {
         let mut cluster = TestCluster::start();
         fill(&cluster.channel(1), is_single_active);
         let [near, far] = others(cluster.leader("q", 1));
-        let (done, crashes) = work_all(&mut cluster, near, is_single_active, None);
+        let (done, crashes) = work_all(&mut cluster, near, None);
         assert_eq!((done, crashes as usize), (healthy_jobs(), expected.len()));
         let letter = cluster.channel(far).get_soon("dead");
         assert_eq!(letter.text(), POISON.to_string());
@@ -94,7 +85,7 @@ fn a_failover_costs_no_healthy_job_and_a_single_active_consumer_keeps_its_order(
         fill(&cluster.channel(1), is_single_active);
         let leader = cluster.leader("q", 1);
         let [near, _] = others(leader);
-        let (mut done, _) = work_all(&mut cluster, near, is_single_active, Some(leader));
+        let (mut done, _) = work_all(&mut cluster, near, Some(leader));
         if !is_single_active {
             // The new leader keeps what a client of the silent node may hold, and serves later jobs.
             done.sort_unstable();

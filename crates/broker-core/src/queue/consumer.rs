@@ -6,6 +6,7 @@ mod lifecycle;
 pub(super) mod round_robin;
 pub(super) mod single_active;
 pub(super) mod slots;
+mod unsent;
 
 use std::ops::{BitOr, BitOrAssign};
 

@@ -395,6 +395,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ack_latency: AckLatency::default(),
             connection: channel.0,
             exempt_until: Timestamp::default(),
+            unsent: Vec::new(),
         }))
     }
 }

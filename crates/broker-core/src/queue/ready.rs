@@ -370,7 +370,7 @@ impl ReadyQueue {
         returned.chain(levels)
     }
 
-    fn returned_positions(&self) -> impl Iterator<Item = TablePosition> {
+    pub(super) fn returned_positions(&self) -> impl Iterator<Item = TablePosition> {
         self.returned.iter().flat_map(|returned| {
             let mut stale = StalePositions(returned.stale.0.clone());
             returned

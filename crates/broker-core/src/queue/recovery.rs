@@ -130,11 +130,13 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Moves a returned message behind the other returned ones.
     pub fn move_behind_returned(&mut self, id: EntryId) {
-        let Some(place) = self.table.find(id) else {
-            return;
-        };
-        let message = self.table.get_mut(place);
-        if message.is_some_and(|message| message.state == State::Returned) {
+        if let Some(place) = self.table.find(id) {
+            self.move_behind_returned_at(place);
+        }
+    }
+
+    pub(super) fn move_behind_returned_at(&mut self, place: TablePosition) {
+        if self.table.state_at(place) == Some(State::Returned) {
             self.unlink(place);
             self.mark_ready(place);
         }

@@ -44,6 +44,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         out: &mut Effects<C>,
     ) {
         let delivery = self.delivery_of(place);
+        let unsent = self.take_unsent(place);
         if requeue.is_clients() && self.rules.kind == QueueKind::Quorum {
             self.note_failure(now, place, requeue.cause);
         }
@@ -97,6 +98,9 @@ impl<C: ContentHandle> QueueMachine<C> {
                 let until = older.map(|older| self.await_older(now, older, (place, until)));
                 self.put_back(place, until, out);
             }
+        }
+        for place in unsent {
+            self.move_behind_returned_at(place);
         }
         if let Some((_, at)) = delivery {
             self.refresh_slot(at);

@@ -317,6 +317,7 @@ impl Play {
         let Some(id) = self.pick_consumer(which) else {
             return;
         };
+        self.naive.note_unsent(id);
         self.naive.end_consumer(id);
         assert!(
             self.queue
@@ -333,6 +334,9 @@ impl Play {
             .filter(|(_, client)| client.holder == holder)
             .map(|(id, _)| *id)
             .collect();
+        for id in &of_channel {
+            self.naive.note_unsent(*id);
+        }
         for id in of_channel {
             self.naive.end_consumer(id);
         }

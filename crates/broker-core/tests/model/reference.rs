@@ -90,6 +90,12 @@ pub(crate) struct Naive {
     /// The consumers that a timeout has cancelled.
     cancelled: BTreeSet<Giver>,
     returns: u64,
+    /// Every delivery that awaited an ack, in their order.
+    deliveries: Vec<EntryId>,
+    /// The returned messages for which a consumer had credit when it ended.
+    unsent: BTreeMap<Giver, Vec<EntryId>>,
+    /// Those that follow the return that is being judged.
+    following: Vec<EntryId>,
     /// Dead letters that were published and not answered.
     pub(crate) sent: Vec<EntryId>,
     /// Those that wait for their next try.
@@ -111,6 +117,9 @@ impl Naive {
             timed_out: BTreeMap::new(),
             cancelled: BTreeSet::new(),
             returns: 0,
+            deliveries: Vec::new(),
+            unsent: BTreeMap::new(),
+            following: Vec::new(),
             sent: Vec::new(),
             resting: BTreeMap::new(),
             poison: None,
@@ -358,6 +367,28 @@ impl Naive {
             }
             Effect::QueueExpired => panic!("the queue has no expiry"),
         }
+        for id in std::mem::take(&mut self.following) {
+            let place = self.items.get(&id).map(|item| item.place);
+            if matches!(place, Some(Where::Returned(_))) {
+                self.come_back(id, None);
+            }
+        }
+    }
+
+    /// RabbitMQ would have given a consumer that its client ends the returned messages that fit.
+    pub(crate) fn note_unsent(&mut self, id: ConsumerId) {
+        let client = &self.clients[&id];
+        let is_outranked =
+            (self.clients.values()).any(|it| !it.late && it.priority > client.priority);
+        let steps_down =
+            self.settings.single_active_consumer && (self.active != Some(id) || is_outranked);
+        if self.kind == QueueKind::Quorum && !client.late && !steps_down {
+            let credit = self.credit(client).saturating_sub(self.unacked_of(id));
+            let mut returned = self.order();
+            returned.retain(|id| matches!(self.items[id].place, Where::Returned(_)));
+            returned.truncate(credit as usize);
+            self.unsent.insert((client.holder, Some(id)), returned);
+        }
     }
 
     pub(crate) fn end_consumer(&mut self, id: ConsumerId) -> Client {
@@ -419,6 +450,7 @@ impl Naive {
             self.items.remove(&id);
             return;
         }
+        self.deliveries.push(id);
         let (holder, consumer, since) = (delivery.channel, delivery.consumer, self.now);
         let item = self.items.get_mut(&id).expect("live");
         item.giver = Some((holder, consumer));
@@ -588,6 +620,13 @@ impl Naive {
     fn count_return(&mut self, call: &Call, id: EntryId) -> ReturnCause {
         let cause = self.cause(call, id);
         let giver = self.items[&id].giver.expect("somebody had it");
+        let is_held = |id: &&EntryId| {
+            let item = self.items.get(id).filter(|item| item.giver == Some(giver));
+            item.is_some_and(|item| matches!(item.place, Where::Held { .. }))
+        };
+        if self.deliveries.iter().rfind(is_held) == Some(&id) {
+            self.following = self.unsent.remove(&giver).unwrap_or_default();
+        }
         let is_for_timeout = match call {
             Call::Detach(..) => cause == ReturnCause::Timeout || self.cancelled.contains(&giver),
             _ => *call == Call::Deadline,

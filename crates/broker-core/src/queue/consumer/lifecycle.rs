@@ -130,6 +130,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             ack_latency: AckLatency::default(),
             connection: consumer.channel.0,
             exempt_until: Timestamp::default(),
+            unsent: Vec::new(),
             role: SlotRole::Consumer(Box::new(consumer)),
         }
     }
@@ -187,6 +188,7 @@ impl<C: ContentHandle> QueueMachine<C> {
     /// messages that other channels requeue in the meantime.
     pub fn stop_deliveries(&mut self, channel: ChannelId) {
         for at in self.slots.of_channel(channel) {
+            self.note_unsent(at);
             self.slots.get_mut(at).paused |= Pause::TIMED_OUT;
         }
     }
@@ -259,6 +261,9 @@ impl<C: ContentHandle> QueueMachine<C> {
 
     /// Removes the consumer from its slot. The slot remains while it has unacked deliveries.
     pub(in crate::queue) fn cancel_consumer(&mut self, at: u32, by_timeout: bool) {
+        if !by_timeout {
+            self.note_unsent(at);
+        }
         self.round_robin.leave(at, &mut self.slots);
         self.remove_candidate(at);
         self.end_waits();

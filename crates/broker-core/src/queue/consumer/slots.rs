@@ -14,6 +14,7 @@ use super::round_robin::RingLinks;
 use super::{Consumer, Pause};
 use crate::names::ConsumerTag;
 use crate::queue::entry::{ChannelId, ConsumerId};
+use crate::queue::table::TablePosition;
 use crate::queue::unacked::UnackedList;
 use crate::time::Timestamp;
 
@@ -64,6 +65,8 @@ pub(in crate::queue) struct ConsumerSlot {
     /// A timeout does not count against deliveries up to this time. They have waited for the broker,
     /// or behind an older delivery that timed out.
     pub(in crate::queue) exempt_until: Timestamp,
+    /// The returned messages that were about to be sent to the consumer when it ended. See `unsent`.
+    pub(in crate::queue) unsent: Vec<TablePosition>,
 }
 
 impl ConsumerSlot {

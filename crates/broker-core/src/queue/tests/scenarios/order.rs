@@ -239,3 +239,33 @@ fn classic_requeue_keeps_the_place_within_its_priority() {
         ",
     );
 }
+
+/// A worker has got only the first two of four returned messages when it ends.
+const HALF_SENT: &str = "
+    queue quorum
+    enqueue a b c d e
+    consumer c1 on=h1 prefetch=4 => c1:a c1:b c1:c c1:d
+    close h1 => a^ b^ c^ d^
+    room 2
+";
+
+#[test]
+fn a_consumer_that_ends_while_returned_messages_are_sent_to_it_keeps_their_order() {
+    for (ending, order) in [
+        ("lose h2", "a b c d e"),
+        ("cancel c2 \n close h2", "a b c d e"),
+        ("cancel c2 \n reject b \n close h2", "b c d a e"),
+        ("reject a \n cancel c2 \n nack b", "b c d a e"),
+    ] {
+        check(&format!(
+            "{HALF_SENT} consumer c2 on=h2 prefetch=4 \n {ending} \n order {order}"
+        ));
+    }
+}
+
+#[test]
+fn returned_messages_beyond_the_prefetch_of_a_consumer_that_ends_come_first() {
+    check(&format!(
+        "{HALF_SENT} consumer c2 on=h2 prefetch=3 \n lose h2 \n order d a b c e"
+    ));
+}
