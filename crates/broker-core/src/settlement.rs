@@ -1,5 +1,7 @@
 //! The ways in which a delivery ends: acknowledged, discarded or requeued.
 
+use serde::{Deserialize, Serialize};
+
 /// How a delivery ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Settlement {
@@ -29,8 +31,8 @@ pub enum DiscardCause {
     Reject,
 }
 
-/// Why a delivery is requeued.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// Why a delivery is requeued. Nodes exchange a variant by its position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ReturnCause {
     /// `basic.nack` with requeue.
     Nack,
@@ -46,8 +48,7 @@ pub enum ReturnCause {
     ConnectionLost,
     /// The node of its connection cannot be reached.
     NodeDown,
-    /// The broker or an operator has ended the delivery, or another node has excused its requeue. It
-    /// never counts towards the delivery limit.
+    /// The broker or an operator has ended the delivery. It never counts towards the delivery limit.
     Broker,
 }
 

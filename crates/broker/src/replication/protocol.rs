@@ -19,7 +19,7 @@ mod tests;
 mod validate;
 
 use broker_core::metadata::{GroupId, QueueId};
-use broker_core::queue::ChannelId;
+use broker_core::queue::{ChannelId, ReturnCause};
 use bytes::Bytes;
 use cluster::NodeId;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,7 @@ pub(super) enum WireCause {
     ConnectionLost,
     Timeout,
     Broker,
+    Excused(ReturnCause),
 }
 
 /// A message in the form in which it is delivered.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use broker_core::Refusal;
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, QueueError, ReturnCause, Settlement};
+use broker_core::queue::{ChannelId, QueueError};
 use cluster::{CallIds, NodeId};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::local_node::LocalNode;
-use super::protocol::{self, Call, CallResponse, Wire, WireError, WireSettlement};
+use super::protocol::{self, Call, CallResponse, Wire, WireCause, WireError, WireSettlement};
 use crate::base::limits::REMOTE_CALL_MS_MAX;
 use crate::queue::{Queue, QueueDriver};
 
@@ -96,7 +96,7 @@ impl GetRequest {
             queue: self.queue,
             channel_id: self.channel_id,
             entries: vec![*entry],
-            how: WireSettlement::of(Settlement::requeue(ReturnCause::NodeDown)),
+            how: WireSettlement::Requeue(WireCause::ConnectionLost),
         })
     }
 }

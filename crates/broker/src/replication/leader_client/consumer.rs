@@ -475,7 +475,7 @@ impl LeaderClient {
                 &Wire::Detach {
                     queue: queue.id,
                     channel_id: channel,
-                    cause: WireCause::of(cause),
+                    cause: WireCause::of(cause, || self.local.links.runs_previous_release(node)),
                 },
             );
         }

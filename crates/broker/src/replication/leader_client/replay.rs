@@ -91,7 +91,7 @@ impl LeaderClient {
                 continue;
             }
             let entries = entries.iter().map(|entry| entry.0).collect();
-            let how = WireSettlement::of(how);
+            let how = WireSettlement::of(how, || self.local.links.runs_previous_release(leader));
             let settled = Wire::ReplaySettlements {
                 queue,
                 entries,
@@ -117,7 +117,7 @@ impl LeaderClient {
                 queue,
                 entries: entries.iter().map(|entry| entry.0).collect(),
                 acquired_counts,
-                cause: WireCause::of(cause),
+                cause: WireCause::of(cause, || self.local.links.runs_previous_release(leader)),
             };
             self.local.send_to(leader, &requeues);
         }

@@ -158,7 +158,9 @@ impl LeaderClient {
                 queue: queue.id,
                 channel_id: settlement.channel,
                 entries: settlement.entries.iter().map(|entry| entry.0).collect(),
-                how: WireSettlement::of(settlement.how),
+                how: WireSettlement::of(settlement.how, || {
+                    self.local.links.runs_previous_release(node)
+                }),
             },
         );
         if is_sent {

@@ -25,11 +25,16 @@ impl From<&Consumer> for WireConsumer {
 }
 
 impl WireSettlement {
-    pub(in crate::replication) fn of(how: Settlement) -> Self {
+    pub(in crate::replication) fn of(
+        how: Settlement,
+        is_for_previous_release: impl FnOnce() -> bool,
+    ) -> Self {
         match how {
             Settlement::Ack => Self::Ack,
             Settlement::AutoAck => Self::AutoAck,
-            Settlement::Requeue(cause) => Self::Requeue(WireCause::of(cause)),
+            Settlement::Requeue(cause) => {
+                Self::Requeue(WireCause::of(cause, is_for_previous_release))
+            }
             Settlement::Discard(cause) => Self::Discard {
                 nack: cause == DiscardCause::Nack,
             },
@@ -48,10 +53,14 @@ impl WireSettlement {
 }
 
 impl WireCause {
-    /// The protocol has no room for the cause of an excused requeue.
-    pub(in crate::replication) fn of(requeue: Requeue) -> Self {
+    /// Release 0.6.0 cannot read the cause of an excused requeue, and takes it for the broker's.
+    pub(in crate::replication) fn of(
+        requeue: Requeue,
+        is_for_previous_release: impl FnOnce() -> bool,
+    ) -> Self {
         match requeue.cause {
-            _ if requeue.is_excused => Self::Broker,
+            _ if requeue.is_excused && is_for_previous_release() => Self::Broker,
+            cause if requeue.is_excused => Self::Excused(cause),
             ReturnCause::Nack => Self::Nack,
             ReturnCause::Reject => Self::Reject,
             ReturnCause::Recover => Self::Recover,
@@ -71,6 +80,7 @@ impl WireCause {
             Self::ConnectionLost => ReturnCause::ConnectionLost,
             Self::Timeout => ReturnCause::Timeout,
             Self::Broker => ReturnCause::Broker,
+            Self::Excused(cause) => return cause.excused_if(true),
         })
     }
 }

@@ -62,11 +62,19 @@ fn every_variant_has_a_sample() {
         without_sample::<StreamResponse>("/Response/response/Stream"),
         without_sample::<WireSettlement>("/Settle/how"),
         without_sample::<WireCause>("/Settle/how/Requeue"),
+        without_sample::<ReturnCause>("/Settle/how/Requeue/Excused"),
         without_sample::<Tenant>("/TenantUsage/0/0"),
         without_sample::<DiskLimit>("/DiskHolds/alarms/0"),
     ]
     .concat();
     assert!(missing.is_empty(), "samples.txt lacks {missing:#?}");
+}
+
+#[test]
+fn an_excused_requeue_keeps_its_cause_unless_the_previous_release_gets_it() {
+    let requeue = ReturnCause::Reject.excused_if(true);
+    assert_eq!(WireCause::of(requeue, || false).cause(), requeue);
+    assert_eq!(WireCause::of(requeue, || true), WireCause::Broker);
 }
 
 #[test]
