@@ -56,7 +56,7 @@ fn work_all(cluster: &mut TestCluster, node: u64, killed: Option<u64>) -> (Vec<u
 }
 
 #[test]
-fn only_the_poison_job_is_dead_lettered_and_its_attempts_show_its_company() {
+fn only_the_poison_job_is_dead_lettered_and_its_attempts_count_the_suspects() {
     for (is_single_active, expected) in [(true, &[563; 4][..]), (false, &[563, 563, 563, 563, 1])] {
         let mut cluster = TestCluster::start();
         fill(&cluster.channel(1), is_single_active);

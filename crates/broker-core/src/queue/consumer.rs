@@ -48,7 +48,7 @@ impl Pause {
     pub(super) const QUEUE: Pause = Pause(1 << 8);
     /// Only during one dispatch step: the consumer's connection may not get the next message. See
     /// `failures::suspects`.
-    pub(super) const PLACE_TAKEN: Pause = Pause(1 << 10);
+    pub(super) const IN_TRIAL: Pause = Pause(1 << 10);
 
     /// Returns only the reasons that callers may set, without those that the machine sets itself.
     pub(super) fn external(self) -> Pause {

@@ -314,10 +314,10 @@ impl<C: ContentHandle> QueueMachine<C> {
         let Some(place) = self.unexpired_head(now + Millis(1), out) else {
             return Ok(None);
         };
-        let needs_place = !no_ack && self.needs_place(place);
+        let needs_trial = !no_ack && self.needs_trial(place);
         if self.is_next_id_held_back()
             || self.allowed_deliveries() == 0
-            || needs_place && self.is_place_taken(channel.0)
+            || needs_trial && self.is_trial_running(channel.0)
         {
             return Ok(None);
         }
@@ -342,8 +342,8 @@ impl<C: ContentHandle> QueueMachine<C> {
             Some(at) => {
                 self.unlink(place);
                 self.mark_unacked(place, at, now);
-                if needs_place {
-                    self.take_place(now, place);
+                if needs_trial {
+                    self.begin_trial(now, place);
                 }
                 let held = self.table.cell_mut(place);
                 held.map(|(entry, message)| manual_ack_delivery(entry, message, to))

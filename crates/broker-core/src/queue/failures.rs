@@ -57,7 +57,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         match self.next_position() {
             Some(next) if self.must_wait(now, next) => DispatchStep::NoCredit,
-            Some(next) if self.needs_place(next) => self.dispatch_alone(now, next, out, may_take),
+            Some(next) if self.needs_trial(next) => self.dispatch_alone(now, next, out, may_take),
             _ => match self.dispatch_work(now, out, &mut may_take) {
                 DispatchStep::Empty if self.has_returned() => DispatchStep::NoCredit,
                 step => step,

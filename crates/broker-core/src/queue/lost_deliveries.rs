@@ -146,7 +146,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             self.isolate_suspects(now);
         } else {
             for requeue in requeues {
-                self.requeue_among(now, requeue, (verdict::Company::Alone, 0), out);
+                self.requeue_among(now, requeue, (verdict::Blame::Sole, 0), out);
             }
         }
         self.after_settle(now, Settlement::Requeue(requeue), out);

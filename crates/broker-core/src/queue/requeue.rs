@@ -2,7 +2,7 @@
 
 use super::effect::{Effect, Effects};
 use super::entry::{ChannelId, EntryId};
-use super::failures::verdict::{self, Circumstances, Company, Outcome};
+use super::failures::verdict::{self, Blame, Circumstances, Outcome};
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::message::State;
@@ -25,12 +25,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         let is_behind_older = matches!(requeue.cause, ReturnCause::Nack | ReturnCause::Reject)
             && self.is_at_limit(place)
             && self.older_delivery(place).is_some();
-        let company = if is_behind_older {
-            Company::BehindOlder
+        let blame = if is_behind_older {
+            Blame::BehindOlder
         } else {
-            Company::Alone
+            Blame::Sole
         };
-        self.requeue_among(now, (place, requeue), (company, 0), out);
+        self.requeue_among(now, (place, requeue), (blame, 0), out);
     }
 
     /// Requeues an unacked message. It becomes ready, waits for a retry, or is dead-lettered or
@@ -40,7 +40,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         &mut self,
         now: Timestamp,
         (place, requeue): (TablePosition, Requeue),
-        (company, together): (Company, u32),
+        (blame, together): (Blame, u32),
         out: &mut Effects<C>,
     ) {
         let delivery = self.delivery_of(place);
@@ -68,7 +68,7 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         let circumstances = Circumstances {
             requeue,
-            company,
+            blame,
             delivery_count: message.delivery_count,
             acquired_count: message.acquired_count,
             held,

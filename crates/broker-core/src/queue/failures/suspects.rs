@@ -1,7 +1,7 @@
 //! Finds out which of the messages of a crash has caused it, once they are beyond the delivery limit.
 //!
 //! They stay as *suspects*, ahead of the other returned messages. While they are *isolated*, each
-//! connection has one *place* for a message that has been delivered before, and first deliveries fill
+//! connection holds at most one message that has been delivered before, as its *trial*. First deliveries fill
 //! the rest of its prefetch. A suspect that fails again is given up, and that clears all others.
 //!
 //! Nothing here is told when a message leaves or a delivery ends. The table shows both.
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 
-use super::verdict::{self, Company, Outcome};
+use super::verdict::{self, Blame, Outcome};
 use crate::queue::Pause;
 use crate::queue::dispatch::{DispatchStep, Offer};
 use crate::queue::effect::Effects;
@@ -21,8 +21,8 @@ use crate::queue::table::TablePosition;
 use crate::settlement::{Requeue, ReturnCause};
 use crate::time::{Millis, Timestamp};
 
-/// The isolation ends when one delivery has taken a place for this long.
-const PLACE_TAKEN_MAX: Millis = Millis(60_000);
+/// The isolation ends when one trial has lasted this long.
+const TRIAL_MAX: Millis = Millis(60_000);
 
 #[derive(Debug, Default)]
 pub(super) struct Suspects {
@@ -34,9 +34,9 @@ pub(super) struct Suspects {
 
 #[derive(Debug)]
 struct Isolation {
-    /// For each connection, since when which messages may have taken its place. Only those from
+    /// For each connection, since when which messages may be its trial. Only those from
     /// before the isolation are several.
-    places: FxHashMap<u64, (Timestamp, Vec<TablePosition>)>,
+    trials: FxHashMap<u64, (Timestamp, Vec<TablePosition>)>,
     review_at: Timestamp,
 }
 
@@ -68,12 +68,12 @@ impl<C: ContentHandle> QueueMachine<C> {
         };
         let size = requeues.len() as u32 * u32::from(self.rules.isolates);
         for (place, requeue) in requeues.iter().copied() {
-            let company = match culprit {
-                None => Company::Together,
-                Some(culprit) if culprit == place => Company::Alone,
-                Some(_) => Company::Spared,
+            let blame = match culprit {
+                None => Blame::Shared,
+                Some(culprit) if culprit == place => Blame::Sole,
+                Some(_) => Blame::Other,
             };
-            self.requeue_among(now, (place, requeue), (company, size), out);
+            self.requeue_among(now, (place, requeue), (blame, size), out);
         }
     }
 
@@ -138,18 +138,18 @@ impl<C: ContentHandle> QueueMachine<C> {
         }
         (self.ready).put_returned_first(|place| suspects.messages.contains(&place));
         suspects.isolation.get_or_insert_with(|| {
-            let mut places = FxHashMap::default();
+            let mut trials = FxHashMap::default();
             for (_, slot) in self.slots.iter().filter(|(_, slot)| !slot.is_reservation) {
                 let held = self.unacked_slab.newest_first(&slot.unacked);
                 let again = held.map(|delivery| delivery.position).filter(|place| {
                     let message = self.table.get(*place);
                     message.is_some_and(|message| message.acquired_count > 0)
                 });
-                let (_, messages) = places.entry(slot.connection).or_insert((now, Vec::new()));
+                let (_, messages) = trials.entry(slot.connection).or_insert((now, Vec::new()));
                 messages.extend(again);
             }
-            let review_at = now + PLACE_TAKEN_MAX;
-            Isolation { places, review_at }
+            let review_at = now + TRIAL_MAX;
+            Isolation { trials, review_at }
         });
     }
 
@@ -180,27 +180,27 @@ impl<C: ContentHandle> QueueMachine<C> {
         first.is_none() && suspects.isolation.take().is_some()
     }
 
-    /// Ends an isolation that a long delivery holds up. The suspects that have a place stay
+    /// Ends an isolation that a long delivery holds up. The suspects in a trial stay
     /// suspects, or else the first does, so that a message that keeps crashing leaves in the end.
     pub(super) fn review_suspects(&mut self, now: Timestamp) {
         let Some(isolation) = self.isolation().filter(|it| it.review_at <= now) else {
             return;
         };
-        let mut places = isolation.places.clone();
-        places.retain(|connection, _| self.is_place_taken(*connection));
-        let since = places.values().map(|(since, _)| *since).min();
-        let review_at = since.unwrap_or(now) + PLACE_TAKEN_MAX;
-        let placed = (self.suspects()).filter(|place| self.slot_of(*place).is_some());
-        let mut kept = BTreeSet::from_iter(placed);
+        let mut trials = isolation.trials.clone();
+        trials.retain(|connection, _| self.is_trial_running(*connection));
+        let since = trials.values().map(|(since, _)| *since).min();
+        let review_at = since.unwrap_or(now) + TRIAL_MAX;
+        let tried = (self.suspects()).filter(|place| self.slot_of(*place).is_some());
+        let mut kept = BTreeSet::from_iter(tried);
         kept.extend(self.suspects().next().filter(|_| kept.is_empty()));
         let suspects = &mut self.failures.get_or_insert_default().suspects;
-        suspects.isolation = (review_at > now).then_some(Isolation { places, review_at });
+        suspects.isolation = (review_at > now).then_some(Isolation { trials, review_at });
         if suspects.isolation.is_none() {
             suspects.messages = kept;
         }
     }
 
-    // --- Places. ---
+    // --- Trials. ---
 
     fn isolation(&self) -> Option<&Isolation> {
         self.failures.as_ref()?.suspects.isolation.as_ref()
@@ -211,48 +211,48 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.isolation().is_some()
     }
 
-    /// Returns whether a ready message may go only to a connection whose place is free.
-    pub(in crate::queue) fn needs_place(&self, place: TablePosition) -> bool {
+    /// Returns whether a ready message may go only to a connection without a trial.
+    pub(in crate::queue) fn needs_trial(&self, place: TablePosition) -> bool {
         self.are_suspects_isolated() && self.table.state_at(place) == Some(State::Returned)
     }
 
-    pub(in crate::queue) fn is_place_taken(&self, connection: u64) -> bool {
-        let known = self.isolation().and_then(|it| it.places.get(&connection));
+    pub(in crate::queue) fn is_trial_running(&self, connection: u64) -> bool {
+        let known = self.isolation().and_then(|it| it.trials.get(&connection));
         let mut holders = (known.iter())
             .flat_map(|(_, messages)| messages)
             .filter_map(|place| self.slot_of(*place));
         holders.any(|at| self.slots.get(at).connection == connection)
     }
 
-    /// Gives a message that has just been delivered the place of its connection.
-    pub(in crate::queue) fn take_place(&mut self, now: Timestamp, place: TablePosition) {
+    /// Makes a message that has just been delivered the trial of its connection.
+    pub(in crate::queue) fn begin_trial(&mut self, now: Timestamp, place: TablePosition) {
         if let Some(at) = self.slot_of(place)
             && let Some(state) = &mut self.failures
             && let Some(isolation) = &mut state.suspects.isolation
         {
             let connection = self.slots.get(at).connection;
-            isolation.places.insert(connection, (now, vec![place]));
+            isolation.trials.insert(connection, (now, vec![place]));
         }
     }
 
-    /// Returns `next`, or the next first delivery if all consumers that wait have no place for it.
+    /// Returns `next`, or the next first delivery if all consumers that wait are in a trial.
     #[inline(never)]
     pub(in crate::queue) fn next_beside_suspects(
         &self,
         next: TablePosition,
     ) -> Option<TablePosition> {
         let mut waiting = self.slots.iter().filter(|it| it.1.can_receive()).peekable();
-        let is_passed_over = self.needs_place(next)
+        let is_passed_over = self.needs_trial(next)
             && waiting.peek().is_some()
-            && waiting.all(|(_, slot)| self.is_place_taken(slot.connection));
+            && waiting.all(|(_, slot)| self.is_trial_running(slot.connection));
         match self.groups() {
             _ if !is_passed_over => Some(next),
             None => self.ready.first_in_levels(),
-            Some(groups) => groups.offers().find(|place| !self.needs_place(*place)),
+            Some(groups) => groups.offers().find(|place| !self.needs_trial(*place)),
         }
     }
 
-    /// Delivers the next message, which `needs_place`. Costs a pass over the consumers.
+    /// Delivers the next message, which `needs_trial`. Costs a pass over the consumers.
     pub(super) fn dispatch_alone(
         &mut self,
         now: Timestamp,
@@ -261,20 +261,20 @@ impl<C: ContentHandle> QueueMachine<C> {
         mut may_take: &mut dyn FnMut(Offer) -> Pause,
     ) -> DispatchStep {
         let waiting = self.slots.iter().filter(|(_, slot)| slot.can_receive());
-        let barred = waiting.filter(|(_, slot)| self.is_place_taken(slot.connection));
+        let barred = waiting.filter(|(_, slot)| self.is_trial_running(slot.connection));
         let barred = Vec::from_iter(barred.map(|(at, _)| at));
         for at in &barred {
-            self.slots.get_mut(*at).paused |= Pause::PLACE_TAKEN;
+            self.slots.get_mut(*at).paused |= Pause::IN_TRIAL;
         }
         let step = self.dispatch_work(now, out, &mut may_take);
         for at in barred {
             let slot = self.slots.get_mut(at);
-            slot.paused = slot.paused.without(Pause::PLACE_TAKEN);
+            slot.paused = slot.paused.without(Pause::IN_TRIAL);
             self.round_robin.join(at, &mut self.slots);
         }
-        self.take_place(now, next);
+        self.begin_trial(now, next);
         match step {
-            // `may_take` has paused the consumers that had a place.
+            // `may_take` has paused the consumers that were in no trial.
             DispatchStep::NoCredit if self.next_position() != Some(next) => {
                 DispatchStep::NextChanged
             }

@@ -12,24 +12,24 @@ const LOOP_REQUEUES: u32 = 100;
 const WAIT_MIN: Millis = Millis(10);
 const WAIT_MAX: Millis = Millis(1_000);
 
-/// Which other deliveries may be the reason for a requeue.
+/// Which deliveries may be the reason for a requeue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::queue) enum Company {
-    /// None, or the message has to answer for them all.
-    Alone,
+pub(in crate::queue) enum Blame {
+    /// Only this one, or it has to answer for them all.
+    Sole,
     /// An older one of its channel is unsettled, and the channel may be about to close for that.
     BehindOlder,
     /// Its channel has ended, and any of several may have caused that.
-    Together,
+    Shared,
     /// Its channel has ended, and another answers for that.
-    Spared,
+    Other,
 }
 
 /// All that decides about a requeue.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::queue) struct Circumstances {
     pub(in crate::queue) requeue: Requeue,
-    pub(in crate::queue) company: Company,
+    pub(in crate::queue) blame: Blame,
     /// The message's counts before this requeue.
     pub(in crate::queue) delivery_count: u32,
     pub(in crate::queue) acquired_count: u32,
@@ -78,12 +78,12 @@ pub(in crate::queue) fn judge(rules: &QueueRules, case: &Circumstances) -> (bool
             Outcome::Return
         }
     } else if counts && is_beyond {
-        match case.company {
+        match case.blame {
             _ if rules.delivery_limit == Some(0) => Outcome::GiveUp,
-            Company::Alone => Outcome::GiveUp,
-            Company::BehindOlder => Outcome::AwaitOlder,
-            Company::Together => Outcome::Suspect,
-            Company::Spared => Outcome::Return,
+            Blame::Sole => Outcome::GiveUp,
+            Blame::BehindOlder => Outcome::AwaitOlder,
+            Blame::Shared => Outcome::Suspect,
+            Blame::Other => Outcome::Return,
         }
     } else if counts && rules.delivery_limit.is_some() {
         Outcome::Return
@@ -115,7 +115,7 @@ mod tests {
     fn lone(cause: ReturnCause, requeues: u32) -> Circumstances {
         Circumstances {
             requeue: cause.into(),
-            company: Company::Alone,
+            blame: Blame::Sole,
             delivery_count: requeues,
             acquired_count: requeues,
             held: Some(Millis(0)),
@@ -177,12 +177,12 @@ mod tests {
     }
 
     #[test]
-    fn company_matters_only_beyond_a_limit_above_zero() {
-        use Company::*;
+    fn blame_matters_only_beyond_a_limit_above_zero() {
+        use Blame::*;
         let outcomes = |rules: QueueRules, requeues| {
-            [Alone, BehindOlder, Together, Spared].map(|company| {
+            [Alone, BehindOlder, Together, Spared].map(|blame| {
                 let case = lone(Reject, requeues);
-                judge(&rules, &Circumstances { company, ..case }).1
+                judge(&rules, &Circumstances { blame, ..case }).1
             })
         };
         assert_eq!(outcomes(rules(|_| {}), 19), [Outcome::Return; 4]);

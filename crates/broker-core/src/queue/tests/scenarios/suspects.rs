@@ -94,7 +94,7 @@ fn the_isolation_ends_when_they_are_removed() {
 }
 
 #[test]
-fn there_are_none_without_company_at_a_limit_of_zero_or_after_the_crash_of_a_node() {
+fn there_are_none_for_one_delivery_at_a_limit_of_zero_or_after_the_crash_of_a_node() {
     for (limit, messages, end, expected) in [
         (1, "a", "lose", "a!deliverylimit"),
         (0, "a b", "lose", "a!deliverylimit b!deliverylimit"),
