@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::path::{Component, Path, PathBuf};
 
 use amqp_client::ClientOptions;
-use broker_core::metadata::{ParameterAuthor, UserRecord};
+use broker_core::grants::has_administrator_tag;
+use broker_core::metadata::ParameterAuthor;
 use broker_core::{Metadata, UserName, VhostName};
 
 /// What the links of authors other than administrators may use to reach a host.
@@ -106,7 +107,8 @@ fn restricted_authors<'a>(
     own: &'a VhostName,
 ) -> impl Iterator<Item = &'a UserName> {
     metadata.users().filter_map(move |(user, record)| {
-        let is_restricted = has_tag(record, "policymaker") && !has_tag(record, "administrator");
+        let is_restricted =
+            record.tags.contains(&"policymaker".into()) && !has_administrator_tag(&record.tags);
         (is_restricted && metadata.permission(user, own).is_some()).then_some(user)
     })
 }
@@ -117,17 +119,13 @@ pub(crate) fn is_administrator(metadata: &Metadata, author: &ParameterAuthor) ->
     match author {
         ParameterAuthor::User(user) => metadata
             .user(user)
-            .is_some_and(|record| has_tag(record, "administrator")),
+            .is_some_and(|record| has_administrator_tag(&record.tags)),
         ParameterAuthor::External(_) => false,
         ParameterAuthor::Unknown
         | ParameterAuthor::Operator
         | ParameterAuthor::File(_)
         | ParameterAuthor::PolicyFiles => true,
     }
-}
-
-fn has_tag(user: &UserRecord, tag: &str) -> bool {
-    user.tags.iter().any(|own| &**own == tag)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::warning::Warnings;
 use crate::definitions::ImportedObject;
+use crate::grants::has_administrator_tag;
 use crate::metadata::{Metadata, Vhost};
 use crate::names::UserName;
 use crate::settings::QueueKind;
@@ -20,7 +21,7 @@ pub(super) fn check(before: &Metadata, after: &Metadata, found: &mut Warnings) {
 
 fn administrators(metadata: &Metadata) -> impl Iterator<Item = &UserName> {
     let users = metadata.users();
-    let users = users.filter(|(_, own)| own.tags.iter().any(|tag| &**tag == "administrator"));
+    let users = users.filter(|(_, own)| has_administrator_tag(&own.tags));
     users.map(|(name, _)| name)
 }
 

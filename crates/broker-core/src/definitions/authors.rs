@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::report::{ImportReport, ImportedObject};
 use super::{Definitions, ParameterDefinition, migrate};
+use crate::grants::has_administrator_tag;
 use crate::metadata::{Metadata, MetadataChange, ParameterAuthor};
 use crate::names::{UserName, VhostName};
 use crate::secrets::keeps_author;
@@ -85,8 +86,7 @@ impl<'a> LinkAuthors<'a> {
         match author {
             ParameterAuthor::User(user) => {
                 let record = self.metadata.user(user);
-                !record
-                    .is_some_and(|record| record.tags.iter().any(|tag| &**tag == "administrator"))
+                !record.is_some_and(|record| has_administrator_tag(&record.tags))
             }
             ParameterAuthor::External(_) | ParameterAuthor::Unknown => true,
             ParameterAuthor::Operator | ParameterAuthor::File(_) | ParameterAuthor::PolicyFiles => {

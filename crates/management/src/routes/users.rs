@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use broker_core::UserName;
 use broker_core::definitions::parse_tags;
+use broker_core::grants::has_administrator_tag;
 use broker_core::metadata::MetadataChange;
 use management_api::User;
 use serde_json::{Value, json};
@@ -105,7 +106,7 @@ async fn put(
 }
 
 fn can_administer(tags: &[Box<str>], password_hash: &str) -> bool {
-    !password_hash.is_empty() && tags.iter().any(|tag| &**tag == "administrator")
+    !password_hash.is_empty() && has_administrator_tag(tags)
 }
 
 /// Refuses a change that takes the administration from these users, if the caller is one of them and
