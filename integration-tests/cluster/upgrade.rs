@@ -475,7 +475,10 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     let addresses = ALL.map(|number| (number, upgrade.node(number).process.address()));
     let clients = Clients::start(&addresses, &upgrade.history);
     upgrade.check("no node is upgraded", &ALL);
+    passwords::set(&upgrade, 1, "before");
     upgrade.upgrade(3);
+    passwords::set(&upgrade, 3, "during");
+    passwords::expect_logins(&upgrade, &["before", "during"]);
     upgrade.enable_deduplication();
     // The way back is open for as long as one node runs the previous release.
     upgrade.upgrade(2);
@@ -483,6 +486,8 @@ fn three_nodes_are_upgraded_one_by_one_under_load() {
     for number in [1, 3] {
         upgrade.upgrade(number);
     }
+    passwords::set(&upgrade, 3, "after");
+    passwords::expect_logins(&upgrade, &["before", "during", "after"]);
     upgrade.expect_deduplication();
     upgrade.expect_nothing_lost(clients);
     upgrade.expect_no_way_back(3, &previous_binary);
