@@ -53,6 +53,7 @@ mod membership;
 mod metadata;
 mod minorities;
 mod net;
+mod object_memory;
 mod only_copies;
 mod overdue_jobs;
 mod overview;

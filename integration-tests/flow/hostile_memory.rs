@@ -34,15 +34,6 @@ fn open(address: SocketAddr) -> Channel {
     Connection::open(address).channel(1)
 }
 
-/// The most resident memory that the broker has had; `None` where the system does not say.
-pub(crate) fn peak_bytes(broker: &BrokerProcess) -> Option<usize> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", broker.pid())).ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmHWM:"))?;
-    Some(line.trim().trim_end_matches(" kB").parse::<usize>().ok()? << 10)
-}
-
 /// Sends `basic.publish` and a content header, and no body.
 fn announce(channel: &Channel, bytes: u64) {
     channel.send(&basic_publish(&Publication::to_queue("sink", "")));
@@ -149,7 +140,7 @@ fn hostile_clients_stay_within_the_documented_peak_while_a_bystander_is_served()
     });
     bystander.expect_ready("committed", 150);
     assert!(bystander.ready("bystander") > 10);
-    let peak = peak_bytes(&broker).unwrap_or(0);
+    let peak = broker.peak_bytes().unwrap_or(0);
     println!("peak: {} MiB\n{}", peak / MIB, broker.stderr_tail());
     // One HTTP request may take 80 MiB while the rest of the process is at its watermark.
     assert!(peak < WATERMARK * 7 / 4, "{} MiB", peak / MIB);

@@ -14,7 +14,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK, peak_bytes, start};
+use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK, start};
 
 /// How long a condition may last before the broker reports or ends it.
 const REPORT_TIME: Duration = Duration::from_secs(10);
@@ -219,7 +219,7 @@ fn unread_returns_raise_no_alarm_and_all_arrive() {
             );
         }
     }
-    let peak = peak_bytes(&broker).unwrap_or(0);
+    let peak = broker.peak_bytes().unwrap_or(0);
     assert!(peak < WATERMARK, "{} MiB", peak / MIB);
 }
 
@@ -242,7 +242,7 @@ fn readers_of_large_stream_messages_all_get_their_turns() {
             scope.spawn(read_all);
         }
     });
-    let peak = peak_bytes(&broker).unwrap_or(0);
+    let peak = broker.peak_bytes().unwrap_or(0);
     assert!(peak < WATERMARK * 3 / 2, "{} MiB", peak / MIB);
     expect_soon("bytes in flight", &0, || held(&broker.http(), &[]));
 }
@@ -325,7 +325,7 @@ fn all_loads_at_once_stay_within_the_documented_peak() {
         ready,
         |count| *count == 0,
     );
-    let peak = peak_bytes(&broker).unwrap_or(0);
+    let peak = broker.peak_bytes().unwrap_or(0);
     println!("peak: {} MiB", peak / MIB);
     assert!(peak <= WATERMARK * 3 / 2, "{} MiB", peak / MIB);
 }

@@ -9,7 +9,7 @@ use integration_tests::{
 };
 use serde_json::{Value, json};
 
-use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK, peak_bytes};
+use crate::hostile_memory::{MIB, TIMEOUT, WATERMARK};
 
 /// The tenant's user, password and vhost.
 const TEAM: &str = "team";
@@ -101,7 +101,7 @@ impl Scene {
     /// Checks that the peak is within the documented bound, and that another vhost is served.
     #[track_caller]
     fn expect_unharmed(&self) {
-        let peak = peak_bytes(&self.broker).unwrap_or(0);
+        let peak = self.broker.peak_bytes().unwrap_or(0);
         assert!(peak < WATERMARK * 7 / 4, "{} MiB", peak / MIB);
         let bystander = self.broker.channel();
         bystander.declare(&QueueSpec::durable("bystander"));

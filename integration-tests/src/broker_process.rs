@@ -397,6 +397,15 @@ impl BrokerProcess {
         self.running().child.id()
     }
 
+    /// Returns the most resident memory that the broker has had; `None` where the system does not say.
+    pub fn peak_bytes(&self) -> Option<usize> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:"))?;
+        Some(line.trim().trim_end_matches(" kB").parse::<usize>().ok()? << 10)
+    }
+
     /// Suspends the process with SIGSTOP, as if its machine had frozen.
     #[track_caller]
     pub fn pause(&self) {
