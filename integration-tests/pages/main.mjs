@@ -18,6 +18,7 @@ import * as links from './links.mjs';
 import * as logins from './logins.mjs';
 import * as maintenance from './maintenance.mjs';
 import { findChromium, openBrowser } from './operator.mjs';
+import * as origins from './origins.mjs';
 import { assertFitsAPhone } from './overflow.mjs';
 import * as queueControls from './queue-controls.mjs';
 import * as reasons from './reasons.mjs';
@@ -77,6 +78,7 @@ const RULES = [
   reasons.namesThatDifferInSpacesLookDifferent,
   reasons.aBindingWithADotIsRemoved,
   logins.theTlsListenerServesTheUiAndSingleSignOn,
+  origins.theWildcardOriginGetsNoStoredLogin,
 ];
 
 const LISTS = new Map([['incidents', INCIDENTS], ['rules', RULES]]);

@@ -512,8 +512,16 @@ fn files_that_were_always_blank_stop_neither_a_start_nor_a_removal() {
         fs::write(at(name), "# nothing yet\n").expect("written");
     }
     fs::write(at("policies.d/p.yaml"), policies("limit", 5)).expect("written");
-    let (_program, management) = start_in(dir.path());
+    let (program, management) = start_in(dir.path());
     assert_eq!(policies_and_shovels(management), [1, 0]);
+    let log = program.stderr_tail();
+    let warning = log
+        .lines()
+        .find(|line| line.contains("a configuration file sets nothing"));
+    assert!(
+        warning.is_some_and(|line| line.contains("broker.yaml")),
+        "{log}"
+    );
     fs::remove_file(at("policies.d/p.yaml")).expect("removed");
     let (status, answer) = http(management, "POST", "/api/reload", "");
     assert!(status < 300, "{answer}");
