@@ -309,18 +309,17 @@ mod tests {
     use crate::plan::script::{Condition, Script, ScriptRun};
 
     #[test]
-    #[ignore = "a simulation needs a process of its own, which the next test starts"]
-    fn failing_script() {
-        let never = ExpectWithin(Duration::from_millis(100), Condition::Confirms(1));
-        let script = Script::new("failing", Queue::Work, &[Panic(CLIENT), never]);
-        let schedule = 0;
-        run(ScriptRun { script, schedule }.into_plan(), 0, &[], None);
-        std::process::exit(0);
-    }
-
-    #[test]
     fn a_panic_and_an_unmet_expectation_fail_a_run() {
-        let output = run_tests(&["--ignored", "--exact", "run::tests::failing_script"]);
+        // A simulation needs a process of its own, so this test starts itself with an argument.
+        const IS_CHILD: &str = "simulate-here";
+        if std::env::args().any(|argument| argument == IS_CHILD) {
+            let never = ExpectWithin(Duration::from_millis(100), Condition::Confirms(1));
+            let script = Script::new("failing", Queue::Work, &[Panic(CLIENT), never]);
+            let schedule = 0;
+            run(ScriptRun { script, schedule }.into_plan(), 0, &[], None);
+            std::process::exit(0);
+        }
+        let output = run_tests(&["a_panic_and_an_unmet_expectation_fail_a_run", IS_CHILD]);
         let summary: Summary = output.lines().last().unwrap().parse().expect(&output);
         let checks = [Check::Panic, Check::Script].map(witness);
         assert_eq!(
