@@ -28,6 +28,7 @@ pub(crate) mod dead_letter_files;
 pub(crate) mod deadlines;
 mod deferred;
 pub(crate) mod delayed;
+mod deleted_queue;
 mod delivery_memory;
 pub(crate) mod direct_reply;
 pub(crate) mod disk_balance;

@@ -8,7 +8,7 @@
 //! `broker_core::dead_letter::DeadLetterRules` decides the way of each. `outcome` handles what the targets
 //! report, `default_queue` the messages that reach none, and `waits` resends those that had to wait. `room`
 //! blocks the publishers of a queue that holds too many. `before_deletion` moves those of a queue that is to be
-//! deleted, and `deleted_source` saves those that it could not reach.
+//! deleted, and `engine::deleted_queue` saves those that it could not reach.
 //! Delayed exchanges release their messages through the same path.
 //!
 //! # States
@@ -43,7 +43,6 @@
 mod before_deletion;
 mod default_queue;
 pub(super) mod default_queue_limits;
-mod deleted_source;
 mod outcome;
 mod room;
 pub(super) mod waits;

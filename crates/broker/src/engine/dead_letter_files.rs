@@ -1,24 +1,109 @@
-//! The files that hold dead letters without a source queue, on their way to a default dead-letter
-//! queue. `give_up`, `unleased`, a deletion and a rollback write them, and `session::dead_letter_files` publishes them.
+//! The one writer of the files that hold dead letters without a source queue, on their way to a default
+//! dead-letter queue. `session::dead_letter_files` publishes them.
 //!
 //! A file needs no majority and no target queue, so it can be written while the node stops or is cut
-//! off.
+//! off. [`Engine::save_dead_letters`] has the table of what a failed write does. A rollback writes before
+//! there is an engine, so its failure fails the start.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use amqp::Properties;
-use broker_core::dead_letter::{self, DeadLetterWay, Death};
+use broker_core::dead_letter::{self, DEFAULT_DEAD_LETTER_QUEUE, DeadLetterWay, Death};
 use broker_core::{QueueName, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::base::clock;
+use super::Engine;
 use crate::base::data_dir::DataDir;
 use crate::base::wait::until;
+use crate::base::{clock, offload};
 use crate::format::batch::{self, Blob, NewMessage};
-use crate::format::dead_letter_file::{self, DeadLetterWriter};
+use crate::format::dead_letter_file;
+use crate::queue::{Queue, QueueDriver};
+
+/// What a file holds.
+#[derive(Clone, Copy)]
+pub(super) enum FileContent {
+    /// Publishes without confirms (`give_up`). Their size counts towards the bound on the files.
+    GivenUp { bytes: u64 },
+    /// Pending dead letters of a queue whose deletion is not proposed yet (`dead_letter::before_deletion`).
+    BeforeDeletion,
+    /// Pending dead letters of a deleted queue (`deleted_queue`).
+    AfterDeletion,
+    /// Unleased messages of a deleted queue (`deleted_queue`).
+    Unleased,
+}
+
+/// What has become of the messages of a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SaveOutcome {
+    /// Their file is synced.
+    Written,
+    /// They are given up, and the caller counts them.
+    Dropped,
+    /// They stay in their queue, which must not be removed.
+    Retained,
+}
+
+impl Engine {
+    /// Writes a file for the virtual host of `queue`, and blocks meanwhile. If that fails:
+    ///
+    /// | Content | Outcome | Why |
+    /// |---|---|---|
+    /// | `GivenUp` | Dropped | They have no other place |
+    /// | `BeforeDeletion` | Retained | The deletion can still be refused |
+    /// | `AfterDeletion`, on a node that was away and has the only copies | Retained, and the node fails | The next start applies the deletion again |
+    /// | Any other `AfterDeletion` | Dropped | They died during the deletion, or their loss was accepted |
+    /// | `Unleased` | Retained, and the node fails | They are confirmed, and the next start applies the deletion again |
+    pub(super) fn save_dead_letters<B: AsRef<[u8]>>(
+        &self,
+        content: FileContent,
+        queue: &Queue,
+        blobs: impl Iterator<Item = io::Result<B>>,
+    ) -> SaveOutcome {
+        let (files, dir) = (&self.dead_letter_files, &self.context.data_dir);
+        let (vhost, name) = (&queue.vhost, &queue.name);
+        let bytes = match content {
+            FileContent::GivenUp { bytes } => bytes,
+            _ => 0,
+        };
+        let written = offload::blocking(|| files.write(dir, vhost, name, bytes, blobs));
+        self.context.activity.record();
+        let Err(error) = written else {
+            return SaveOutcome::Written;
+        };
+        let has_only_copies = matches!(queue.driver, QueueDriver::Logged(_)) && !self.has_lease();
+        match content {
+            FileContent::GivenUp { .. } => {
+                tracing::error!(%error,
+                    "failed to write publishes without confirms that go to {DEFAULT_DEAD_LETTER_QUEUE}; \
+                     they are dropped; check the disk and its free space");
+                SaveOutcome::Dropped
+            }
+            FileContent::BeforeDeletion => {
+                tracing::warn!(%vhost, queue = %name, %error,
+                    "failed to save the dead letters of a queue before its deletion; check the disk \
+                     and its free space");
+                SaveOutcome::Retained
+            }
+            FileContent::AfterDeletion if !has_only_copies => {
+                tracing::error!(%vhost, queue = %name, %error,
+                    "failed to write the dead letters of a deleted queue that go to \
+                     {DEFAULT_DEAD_LETTER_QUEUE}; they are dropped; check the disk and its free space");
+                SaveOutcome::Dropped
+            }
+            FileContent::AfterDeletion | FileContent::Unleased => {
+                self.context.fail(&format!(
+                    "failed to write the messages of the deleted queue '{name}' in vhost '{vhost}' to \
+                     {error}; check the disk and its free space, and start the node again"
+                ));
+                SaveOutcome::Retained
+            }
+        }
+    }
+}
 
 /// What a node knows about its files.
 #[derive(Default)]
@@ -46,19 +131,19 @@ impl DeadLetterFiles {
     ///
     /// # Errors
     /// The error names the file.
-    pub(super) fn write(
+    pub(crate) fn write<B: AsRef<[u8]>>(
         &self,
         dir: &DataDir,
         vhost: &VhostName,
         queue: &QueueName,
         bytes: u64,
-        fill: impl FnOnce(&mut DeadLetterWriter<'_>) -> io::Result<()>,
+        blobs: impl Iterator<Item = io::Result<B>>,
     ) -> io::Result<()> {
         let _writing = self.writing.lock();
         let name = dead_letter_file::new_name(clock::now());
         self.sizes.lock().insert(name.clone(), bytes);
         let written = dir.write_with(&name, |out| {
-            dead_letter_file::write_file(out, vhost, queue, fill)
+            dead_letter_file::write_file(out, vhost, queue, blobs)
         });
         self.has_new_files.store(true, Ordering::Release);
         written.map_err(|error| {
@@ -91,25 +176,13 @@ impl DeadLetterFiles {
     }
 }
 
-/// Replaces `out` with the blob of the message's dead letter. Headers that cannot be decoded stay as
-/// they are.
+/// Returns the blob of the message's dead letter. Headers that cannot be decoded stay as they are.
 pub(crate) fn encode_dead_letter(
-    queue: &QueueName,
-    blob: &Blob<'_>,
-    reason: &'static str,
-    out: &mut Vec<u8>,
-) {
-    encode_dead_letter_for(DeadLetterWay::Keep, queue, blob, reason, out);
-}
-
-/// Like [`encode_dead_letter`], for one that may give way.
-pub(super) fn encode_dead_letter_for(
     way: DeadLetterWay,
     queue: &QueueName,
     blob: &Blob<'_>,
     reason: &'static str,
-    out: &mut Vec<u8>,
-) {
+) -> Vec<u8> {
     let death = Death {
         queue: queue.as_str(),
         reason,
@@ -130,6 +203,7 @@ pub(super) fn encode_dead_letter_for(
         dead_lettered: true,
         ..blob.as_new_message()
     };
-    out.clear();
-    batch::put_blob(out, &message);
+    let mut encoded = Vec::new();
+    batch::put_blob(&mut encoded, &message);
+    encoded
 }

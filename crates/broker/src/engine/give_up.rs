@@ -14,23 +14,20 @@ use std::io;
 use std::sync::Arc;
 
 use broker_core::channel::PublishOutcome;
-use broker_core::dead_letter::{
-    DEFAULT_DEAD_LETTER_QUEUE, DeadLetterCause, DeadLetterRules, GiveUpReason,
-};
+use broker_core::dead_letter::{DeadLetterCause, DeadLetterRules, DeadLetterWay, GiveUpReason};
 use broker_core::queue::{RemovalCounts, RemovalReason};
 use broker_core::settings::QueueKind;
 use broker_core::{Refusal, VhostName};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::dead_letter_files::encode_dead_letter;
+use super::dead_letter_files::{FileContent, SaveOutcome, encode_dead_letter};
 use super::{Engine, complete};
 use crate::base::offload;
 use crate::base::wait::until;
 use crate::client::ack_barrier::AckBarrier;
 use crate::client::channel_state::plain_publishes::lost_while_unreachable;
 use crate::format::batch::Blob;
-use crate::format::dead_letter_file::DeadLetterWriter;
 use crate::log::completion::Completion;
 use crate::queue::Queue;
 use crate::queue::admission::commit_turn::TurnState;
@@ -50,6 +47,23 @@ struct GivenUp {
     queue: Arc<Queue>,
     reason: GiveUpReason,
     messages: Vec<(Arc<ParkedMessage>, Completion, Option<AckBarrier>)>,
+}
+
+impl GivenUp {
+    /// Reads and encodes one message at a time.
+    fn dead_letters(&self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+        let (queue, reason) = (&self.queue.name, self.reason.name());
+        self.messages.iter().map(move |(message, ..)| {
+            let bytes = message.read()?;
+            let blob = Blob::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
+            Ok(encode_dead_letter(
+                DeadLetterWay::Keep,
+                queue,
+                &blob,
+                reason,
+            ))
+        })
+    }
 }
 
 impl Engine {
@@ -173,22 +187,14 @@ impl Engine {
 
     /// Writes the messages of one virtual host. Returns false if they are to be dropped.
     fn write_file(&self, vhost: &VhostName, batch: &[GivenUp]) -> bool {
-        let (files, dir) = (&self.dead_letter_files, &self.context.data_dir);
         if self.metadata.read().vhost(vhost).is_err() {
             return false;
         }
         let messages = batch.iter().flat_map(|given_up| &given_up.messages);
         let bytes = messages.map(|(message, ..)| message.len).sum();
-        let written = files.write(dir, vhost, &batch[0].queue.name, bytes, |out| {
-            write_messages(batch, out)
-        });
-        if let Err(error) = &written {
-            tracing::error!(%error,
-                "failed to write publishes without confirms that go to {DEFAULT_DEAD_LETTER_QUEUE}; \
-                 they are dropped; check the disk and its free space");
-        }
-        self.context.activity.record();
-        written.is_ok()
+        let content = FileContent::GivenUp { bytes };
+        let blobs = batch.iter().flat_map(GivenUp::dead_letters);
+        self.save_dead_letters(content, &batch[0].queue, blobs) == SaveOutcome::Written
     }
 
     /// Counts the messages, and reports their outcomes.
@@ -263,18 +269,4 @@ impl Engine {
         }
         self.wait_for_given_up().await;
     }
-}
-
-fn write_messages(batch: &[GivenUp], out: &mut DeadLetterWriter<'_>) -> io::Result<()> {
-    let mut encoded = Vec::new();
-    for given_up in batch {
-        for (message, ..) in &given_up.messages {
-            let bytes = message.read()?;
-            let blob = Blob::parse(&bytes).ok_or(io::ErrorKind::InvalidData)?;
-            let (queue, reason) = (&given_up.queue.name, given_up.reason.name());
-            encode_dead_letter(queue, &blob, reason, &mut encoded);
-            out.add(&encoded)?;
-        }
-    }
-    Ok(())
 }

@@ -86,7 +86,7 @@ impl Engine {
                     (None, _) => None,
                 };
                 if let Ok(outcome) = &outcome {
-                    self.save_unleased_of_change(&outcome.events);
+                    self.save_deleted_by_change(&outcome.events);
                     self.on_applied(change, &outcome.events, origin);
                     reconfigures |= outcome
                         .events

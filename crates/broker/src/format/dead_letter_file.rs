@@ -25,28 +25,20 @@ pub(crate) fn is_name(name: &str) -> bool {
     digits.is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 
-/// Takes the messages of a file that [`write_file`] is writing.
-pub(crate) struct DeadLetterWriter<'a>(&'a mut dyn Write);
-
-impl DeadLetterWriter<'_> {
-    /// Appends the blob of a message.
-    pub(crate) fn add(&mut self, blob: &[u8]) -> io::Result<()> {
-        write_record(self.0, blob)
-    }
-}
-
-/// Writes a whole file with the messages that `fill` adds. `queue` is the queue that they were in.
-pub(crate) fn write_file(
+/// Writes a whole file with the blobs of these messages. `queue` is the queue that they were in.
+pub(crate) fn write_file<B: AsRef<[u8]>>(
     out: &mut dyn Write,
     vhost: &VhostName,
     queue: &QueueName,
-    fill: impl FnOnce(&mut DeadLetterWriter<'_>) -> io::Result<()>,
+    blobs: impl Iterator<Item = io::Result<B>>,
 ) -> io::Result<()> {
     out.write_all(&MAGIC)?;
     out.write_all(&VERSION.to_le_bytes())?;
     write_record(out, vhost.as_str().as_bytes())?;
     write_record(out, queue.as_str().as_bytes())?;
-    fill(&mut DeadLetterWriter(&mut *out))?;
+    for blob in blobs {
+        write_record(out, blob?.as_ref())?;
+    }
     // Without this end mark, a file counts as truncated.
     write_record(out, &[])
 }
@@ -139,11 +131,8 @@ mod tests {
     fn file() -> Vec<u8> {
         let mut bytes = Vec::new();
         let (vhost, queue) = (VhostName::new("/"), QueueName::new("q"));
-        let written = write_file(&mut bytes, &vhost, &queue, |out| {
-            out.add(b"first")?;
-            out.add(b"second")
-        });
-        written.unwrap();
+        let blobs = ["first", "second"].into_iter().map(Ok);
+        write_file(&mut bytes, &vhost, &queue, blobs).unwrap();
         bytes
     }
 

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::base::{clock, offload};
 use crate::engine::Engine;
-use crate::engine::dead_letter_files::encode_dead_letter_for;
+use crate::engine::dead_letter_files::{FileContent, SaveOutcome, encode_dead_letter};
 use crate::log::completion::DeadLetterAttempt;
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait;
@@ -85,8 +85,7 @@ impl Engine {
             let Some(blob) = loaded.as_ref().and_then(|loaded| loaded.blob()) else {
                 continue;
             };
-            let mut encoded = Vec::new();
-            encode_dead_letter_for(way, &queue.name, &blob, reason.name(), &mut encoded);
+            let encoded = encode_dead_letter(way, &queue.name, &blob, reason.name());
             bytes += encoded.len();
             batch.blobs.push(encoded);
             let attempt = DeadLetterAttempt {
@@ -128,23 +127,10 @@ impl Engine {
 
     /// Leaves in a file what the default queue has not stored, and removes it from the queue.
     fn save_for_deletion(&self, queue: &Arc<Queue>, batch: Batch) -> bool {
-        if !self.context.leads(queue.driver) {
-            return false;
-        }
-        let written = offload::blocking(|| {
-            (self.dead_letter_files).write(
-                &self.context.data_dir,
-                &queue.vhost,
-                &queue.name,
-                0,
-                |out| batch.blobs.iter().try_for_each(|blob| out.add(blob)),
-            )
-        });
-        self.context.activity.record();
-        if let Err(error) = written {
-            tracing::warn!(vhost = %queue.vhost, queue = %queue.name, %error,
-                "failed to save the dead letters of a queue before its deletion; check the disk \
-                 and its free space");
+        let (content, blobs) = (FileContent::BeforeDeletion, batch.blobs.iter().map(Ok));
+        if !self.context.leads(queue.driver)
+            || self.save_dead_letters(content, queue, blobs) != SaveOutcome::Written
+        {
             return false;
         }
         for (attempt, removal) in batch.removals {

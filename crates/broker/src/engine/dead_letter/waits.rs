@@ -149,7 +149,7 @@ impl Engine {
         });
     }
 
-    pub(super) fn has_lease(&self) -> bool {
+    pub(in crate::engine) fn has_lease(&self) -> bool {
         self.cluster().is_none_or(|cluster| cluster.is_up_to_date())
     }
 }

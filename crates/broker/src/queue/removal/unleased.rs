@@ -1,9 +1,8 @@
-//! The queue's part of keeping its unleased messages when it is deleted. See `engine::unleased`.
+//! The queue's part of keeping its unleased messages when it is deleted. See `engine::deleted_queue`.
 
 use broker_core::Timestamp;
 use broker_core::queue::{EntryId, RemovalReason};
 
-use crate::format::message_ref::LoadedBlob;
 use crate::queue::Queue;
 use crate::queue::context::QueueContext;
 
@@ -24,19 +23,9 @@ impl Queue {
         ids.zip(1..).last()
     }
 
-    /// Returns the first message from this id on. Its blob is `None` if it cannot be read.
-    pub(crate) fn load_first_from(
-        &self,
-        context: &QueueContext,
-        first: EntryId,
-    ) -> Option<(EntryId, Option<LoadedBlob>)> {
-        loop {
-            let id = self.with_state(|state| Some(state.machine.live_from(first).next()?.id))??;
-            // It may leave the queue during the read.
-            if let Some(loaded) = self.load_entry(context, id) {
-                return Some((id, loaded));
-            }
-        }
+    /// Returns the id of the first message from this id on.
+    pub(crate) fn first_id_from(&self, first: EntryId) -> Option<EntryId> {
+        self.with_state(|state| Some(state.machine.live_from(first).next()?.id))?
     }
 
     /// Counts messages that leave with the queue, but for another reason than its deletion.

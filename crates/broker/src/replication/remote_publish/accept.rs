@@ -216,7 +216,7 @@ impl BatchReceiver {
     /// Submits a batch from another node, and responds when all its messages have outcomes.
     pub(super) fn accept_remote_batch(&self, from: NodeId, received: &ReceivedBatch) {
         let (number, batch) = (received.number, &received.payload[..]);
-        // A home that is cut off keeps the messages of a deleted queue (`engine::unleased`).
+        // A home that is cut off keeps the messages of a deleted queue (`engine::deleted_queue`).
         let is_unleased = self.lease.is_catching_up();
         // The count starts at one, which is released when all messages have been submitted.
         let receipt = Arc::new(RemoteBatchReceipt {

@@ -49,7 +49,7 @@ pub(in crate::replication) fn install_metadata(
 ) -> Result<(), SnapshotError> {
     let engine = &snapshots.local.engine;
     let context = snapshots.local.context();
-    engine.save_unleased_of_snapshot(blob)?;
+    engine.save_deleted_by_snapshot(blob)?;
     context
         .storage
         .checkpoints()

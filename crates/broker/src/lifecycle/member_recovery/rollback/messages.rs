@@ -15,13 +15,11 @@ use bytes::Bytes;
 use storage::{StorageError, StoreId};
 
 use super::write_error;
-use crate::base::clock;
 use crate::base::data_dir::DataDir;
 use crate::base::error::OpenError;
-use crate::engine::dead_letter_files::encode_dead_letter;
+use crate::engine::dead_letter_files::{DeadLetterFiles, encode_dead_letter};
 use crate::engine::route::is_persisted;
 use crate::format::batch::{BatchCommand, Blob, commands_with_messages};
-use crate::format::dead_letter_file;
 use crate::format::ids::first_id_after;
 use crate::format::stream_block::StreamBlock;
 use crate::format::stream_checkpoint::StreamState;
@@ -49,7 +47,7 @@ pub(super) fn save(
 ) -> Result<Vec<Incident>, OpenError> {
     let (dir, defaults) = (options.open_data_dir(), metadata.defaults());
     let rules = DeadLetterRules::without_settings(defaults.quorum.default_dead_letter_queue, false);
-    let is_kept = rules.way(DeadLetterCause::Diverged).is_kept();
+    let way = rules.way(DeadLetterCause::Diverged);
     let (mut logged, mut incidents) = (Logged::read(remains, lost), Vec::new());
     for LostMessages { queue, after } in lost {
         let logged = logged.remove(&queue.id.0).unwrap_or_default();
@@ -68,9 +66,8 @@ pub(super) fn save(
         let written = dir.write_with(&file, |mut out| {
             source.for_each(&mut |id, blob, is_certain| {
                 messages += 1;
-                if is_kept && is_certain {
-                    let mut encoded = Vec::new();
-                    encode_dead_letter(&queue.name, blob, ROLLED_BACK, &mut encoded);
+                if way.is_kept() && is_certain {
+                    let encoded = encode_dead_letter(way, &queue.name, blob, ROLLED_BACK);
                     kept += 1;
                     held_bytes += encoded.len() as u64;
                     dead_letters.push(encoded);
@@ -106,11 +103,8 @@ fn write_dead_letters(dir: &DataDir, queue: &QueueRecord, blobs: &[Vec<u8>]) -> 
     if blobs.is_empty() {
         return Ok(());
     }
-    dir.write_with(&dead_letter_file::new_name(clock::now()), |out| {
-        dead_letter_file::write_file(out, &queue.vhost, &queue.name, |file| {
-            blobs.iter().try_for_each(|blob| file.add(blob))
-        })
-    })
+    // The engine finds the file when it opens.
+    DeadLetterFiles::default().write(dir, &queue.vhost, &queue.name, 0, blobs.iter().map(Ok))
 }
 
 /// What the journal has of a queue's lost messages.
