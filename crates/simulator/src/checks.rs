@@ -117,6 +117,17 @@ pub(crate) struct Verdict {
     pub(crate) excuses: BTreeMap<Excuse, u64>,
 }
 
+impl Verdict {
+    /// Adds a violation unless this excuse has applied.
+    pub(crate) fn require(&mut self, excuse: Excuse) {
+        if !self.excuses.contains_key(&excuse) {
+            let text = format!("no check has needed the excuse {excuse}");
+            let violation = Violation::of_run(Check::Script, timeline::NEVER, text);
+            self.violations.push(violation);
+        }
+    }
+}
+
 /// Returns a message that was saved from the deletion of its queue, and that has not passed through the
 /// default dead-letter queue yet. It may be in a file, where a look at the queues does not find it.
 pub(crate) fn pending_from_deleted(records: &[Record], setup: Setup<'_>) -> Option<MessageId> {

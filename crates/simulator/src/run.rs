@@ -20,7 +20,7 @@ use crate::environment::scheduler;
 use crate::epoch_ends::EpochEndRecorder;
 use crate::history::{self, Check, Event, NOTICE_TIME, Record, Step};
 use crate::link_starts::LinkStartRecorder;
-use crate::plan::{Plan, Scenario};
+use crate::plan::{Course, Plan, Scenario};
 use crate::queues::Queue;
 use crate::replica_differences::DifferenceRecorder;
 
@@ -147,7 +147,12 @@ pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], log: Option<Targets>
         return println!("the simulation has not ended within {REAL_TIME_MAX:?}");
     };
     history::read(|records| {
-        let verdict = checks::judge(records, Setup::of(&plan), is_drained);
+        let mut verdict = checks::judge(records, Setup::of(&plan), is_drained);
+        if let Course::Script(run) = &plan.course
+            && let Some(excuse) = run.script.needed_excuse
+        {
+            verdict.require(excuse);
+        }
         verdict.attributions.iter().for_each(history::print);
         let mut violated = BTreeSet::new();
         for violation in &verdict.violations {

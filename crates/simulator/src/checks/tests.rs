@@ -605,3 +605,13 @@ fn an_excuse_counts_only_where_a_check_would_fail_without_it() {
         .then(Event::Excused(Excuse::NoSpace));
     assert_eq!(excuses(recorded), [(Excuse::NoSpace, 1)]);
 }
+
+#[test]
+fn a_script_fails_unless_its_excuse_applies() {
+    let history = History::of(Queue::Work).then(Event::Excused(Excuse::FailedWrite));
+    let mut verdict = judge(&history.records, false);
+    verdict.require(Excuse::FailedWrite);
+    assert!(verdict.violations.is_empty());
+    verdict.require(Excuse::Divergence);
+    assert_eq!(verdict.violations[0].check, Check::Script);
+}

@@ -34,6 +34,7 @@ use super::operations::Act;
 use super::{Course, Fault, Machine, Plan, Shape};
 use crate::environment::network::LinkFault;
 use crate::environment::scheduler::Jitter;
+use crate::excuse::Excuse;
 use crate::queues::Queue;
 
 /// The preemption and the longest delay of a thread in microseconds. The schedules take turns.
@@ -132,6 +133,8 @@ pub(crate) struct Script {
     /// Replaces the small size that makes other scripts flush at once.
     journal_file_bytes: Option<u64>,
     default_queue_bytes: Option<u64>,
+    /// The script fails unless this excuse applies.
+    pub(crate) needed_excuse: Option<Excuse>,
     pub(crate) instructions: Vec<Instruction>,
 }
 
@@ -144,6 +147,7 @@ impl Script {
             group_size: 3,
             journal_file_bytes: None,
             default_queue_bytes: None,
+            needed_excuse: None,
             instructions: instructions.to_vec(),
         }
     }
@@ -153,6 +157,13 @@ impl Script {
         Self {
             machines,
             group_size: machines,
+            ..self
+        }
+    }
+
+    fn needing(self, excuse: Excuse) -> Self {
+        Self {
+            needed_excuse: Some(excuse),
             ..self
         }
     }

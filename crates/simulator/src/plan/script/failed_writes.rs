@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Condition::{Confirms, WriteFailed};
 use super::Instruction::{Begin, Do, End, Expect, Wait};
 use super::Script;
+use crate::excuse::Excuse;
 use crate::plan::Fault::{FailedWrite, PowerLoss};
 use crate::plan::operations::Act::Publish;
 use crate::plan::operations::LEADER;
@@ -32,7 +33,7 @@ fn with_failed_write(name: &'static str, file: &'static str) -> Script {
         Begin(PowerLoss(LEADER)),
         End(PowerLoss(LEADER)),
     ]);
-    Script::new(name, Classic, &steps)
+    Script::new(name, Classic, &steps).needing(Excuse::FailedWrite)
 }
 
 pub(super) fn all() -> Vec<Script> {
