@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::Condition::{Deliveries, Failover, Follows, Messages};
+use super::Condition::{Confirms, Deliveries, Failover, Follows, Messages};
 use super::Instruction::{Begin, Do, End, Expect, Wait};
 use super::Script;
+use crate::excuse::Excuse;
 use crate::history::Step::Acked;
-use crate::plan::Fault::{Kill, PowerLoss};
+use crate::plan::Fault::{Kill, Pause, PowerLoss};
 use crate::plan::operations::Act::{Cancel, Close, Consume, Publish, Settle};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
-use crate::queues::Queue::Work;
+use crate::queues::Queue::{Reconnects, Work};
 
 pub(super) fn all() -> Vec<Script> {
     vec![
@@ -65,6 +66,25 @@ pub(super) fn all() -> Vec<Script> {
                 Expect(Messages(OTHER, 0)),
             ],
         ),
+        // A delivery that waits for a paused node reaches its consumer after another one has acked the message.
+        Script::new(
+            "delivery-to-paused-node",
+            Reconnects,
+            &[
+                Do(CLIENT, Consume),
+                Wait(Duration::from_millis(500)),
+                Begin(Pause(CLIENT)),
+                Do(LEADER, Publish(1)),
+                Expect(Confirms(1)),
+                Do(OTHER, Consume),
+                Expect(Deliveries(1)),
+                Do(OTHER, Settle(Acked)),
+                Expect(Messages(LEADER, 0)),
+                End(Pause(CLIENT)),
+                Expect(Deliveries(2)),
+            ],
+        )
+        .needing(Excuse::DelayedDelivery),
         // The next leader requeues what a closed channel held, without waiting for the silent node.
         Script::new(
             "close-to-lost-leader",
