@@ -1,11 +1,12 @@
-//! Scripts about a message that crashes the node of each consumer that gets it, in a queue without arguments.
+//! Scripts about the count of a delivery whose consumer's node crashes.
 
 use std::time::Duration;
 
 use super::Condition::{Arrivals, Confirms, Deaths, Deliveries, Failover, Follows, Messages};
 use super::Instruction::{self, Begin, Do, End, Expect, Recover, Use, Wait};
 use super::Script;
-use crate::plan::Fault::Kill;
+use crate::excuse::Excuse;
+use crate::plan::Fault::{Kill, PowerLoss};
 use crate::plan::operations::Act::{Consume, Publish, Transfer};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::queues::{DEFAULT_DELIVERY_LIMIT, Failing, Failure, Queue, Trouble};
@@ -13,8 +14,8 @@ use crate::queues::{DEFAULT_DELIVERY_LIMIT, Failing, Failure, Queue, Trouble};
 /// Long enough for the delivery to be logged.
 const TIME_TO_CRASH: Instruction = Wait(Duration::from_millis(600));
 
-/// The message is delivered once more than the default limit, and is then a dead letter. `before` and `after`
-/// surround each crash of the consumer's machine, which is [`OTHER`].
+/// In a queue without arguments, the message is delivered once more than the default limit, and is then a dead
+/// letter. `before` and `after` surround each crash of the consumer's machine, which is [`OTHER`].
 fn script(name: &'static str, before: &[Instruction], after: &[Instruction]) -> Script {
     let queue = Queue::Failing(Failing {
         set_limit: None,
@@ -49,5 +50,25 @@ pub(super) fn all() -> Vec<Script> {
             &[Do(CLIENT, Transfer), Expect(Follows(OTHER, OTHER))],
             &[Expect(Failover)],
         ),
+        // A leader that a transfer has appointed does not count the delivery that a silent node held.
+        Script::new(
+            "crash-before-transfer",
+            Queue::Work,
+            &[
+                Do(LEADER, Publish(1)),
+                Do(CLIENT, Consume),
+                Expect(Deliveries(1)),
+                TIME_TO_CRASH,
+                Begin(PowerLoss(CLIENT)),
+                Do(LEADER, Transfer),
+                Expect(Follows(OTHER, OTHER)),
+                // The resync ends without that node.
+                Wait(Duration::from_secs(5)),
+                End(PowerLoss(CLIENT)),
+                Do(OTHER, Consume),
+                Expect(Deliveries(2)),
+            ],
+        )
+        .needing(Excuse::CrashAtTransfer),
     ]
 }
