@@ -23,6 +23,7 @@ mod plain_publishes;
 mod pruning;
 mod returning_leader;
 pub(super) mod sick_minority;
+mod silent_nodes;
 
 use std::fmt;
 use std::str::FromStr;
@@ -208,6 +209,7 @@ pub(crate) fn all() -> Vec<Script> {
         plain_publishes::all(),
         pruning::all(),
         returning_leader::all(),
+        silent_nodes::all(),
     ]
     .concat()
 }
