@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::Condition::{Arrivals, Closes, Deliveries, Failover, Messages};
 use super::Instruction::{self, Begin, Do, End, Expect, Use, Wait};
 use super::{Script, isolation};
+use crate::excuse::Excuse;
 use crate::plan::Alarm;
-use crate::plan::Fault::{self, Kill, PowerLoss, Stop, Transfer};
+use crate::plan::Fault::{self, Kill, LoseDirectory, PowerLoss, Stop, Transfer};
 use crate::plan::operations::Act::{Cancel, Consume, Process, Publish};
 use crate::plan::operations::{CLIENT, GROUP, LEADER, OTHER};
 use crate::queues::Queue::{DefaultDeadLetters, Jobs, Plain, PlainClassic, Results, Retried};
@@ -178,6 +179,25 @@ pub(super) fn all() -> Vec<Script> {
                 Expect(Arrivals(10)),
             ],
         ),
+        // They are only in a file of that node, and are lost with its directory.
+        Script::new(
+            "given-up-in-lost-directory",
+            Plain,
+            &[
+                Do(CLIENT, Publish(1)),
+                Expect(Arrivals(1)),
+                Begin(isolation(CLIENT)),
+                Do(CLIENT, Publish(2)),
+                Begin(Stop(CLIENT)),
+                wait(20),
+                Begin(LoseDirectory(CLIENT)),
+                End(isolation(CLIENT)),
+                End(Stop(CLIENT)),
+                End(LoseDirectory(CLIENT)),
+                Expect(Messages(CLIENT, 1)),
+            ],
+        )
+        .needing(Excuse::LostFile),
         // Messages wait for the node of a classic queue, and keep their order.
         Script::new(
             "plain-across-restart",
