@@ -7,7 +7,7 @@ use super::Instruction::{self, Begin, Do, End, Expect, Use, Wait};
 use super::{Script, isolation};
 use crate::excuse::Excuse;
 use crate::plan::Alarm;
-use crate::plan::Fault::{self, Kill, LoseDirectory, PowerLoss, Stop, Transfer};
+use crate::plan::Fault::{self, FullDisk, Kill, LoseDirectory, PowerLoss, Stop, Transfer};
 use crate::plan::operations::Act::{Cancel, Consume, Process, Publish};
 use crate::plan::operations::{CLIENT, GROUP, LEADER, OTHER};
 use crate::queues::Queue::{DefaultDeadLetters, Jobs, Plain, PlainClassic, Results, Retried};
@@ -61,6 +61,18 @@ pub(super) fn all() -> Vec<Script> {
                 Expect(Arrivals(1)),
             ],
         ),
+        // On a full disk the result is dropped, and the job is requeued all the same.
+        with_deferred_ack(
+            "deferred-ack-at-stop-on-full-disk",
+            &[
+                Begin(FullDisk(CLIENT)),
+                Begin(Stop(CLIENT)),
+                wait(20),
+                Do(OTHER, Consume),
+                Expect(Deliveries(2)),
+            ],
+        )
+        .needing(Excuse::UnwritableFile),
         // A new leader leaves the job with its worker, and gets the ack when the alarm ends.
         with_deferred_ack(
             "deferred-ack-in-failover",
