@@ -1,12 +1,13 @@
-//! Scripts in which a backlog is removed from disks that have no free space.
+//! Scripts about disks that have no free space.
 
 use std::time::Duration;
 
 use super::Condition::{Confirms, Deliveries, DiskAlarm, Messages};
-use super::Instruction::{self, Begin, Do, Expect, Wait};
+use super::Instruction::{self, Begin, Do, End, Expect, Wait};
 use super::Script;
+use crate::excuse::Excuse;
 use crate::history::{Request, Step};
-use crate::plan::Fault::SmallDisk;
+use crate::plan::Fault::{FullDisk, SmallDisk, Stop};
 use crate::plan::operations::Act::{Consume, Publish, PublishLarge, Send, Settle};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::queues::Queue::Work;
@@ -46,5 +47,22 @@ pub(super) fn all() -> Vec<Script> {
                 ack(),
             ],
         ),
+        // A stop does not wait for space, and the node starts again once it has some.
+        Script::new(
+            "restart-on-full-disk",
+            Work,
+            &[
+                Do(LEADER, Publish(2)),
+                Expect(Messages(OTHER, 2)),
+                Begin(FullDisk(OTHER)),
+                Begin(Stop(OTHER)),
+                Wait(Duration::from_secs(20)),
+                End(Stop(OTHER)),
+                Wait(Duration::from_secs(3)),
+                End(FullDisk(OTHER)),
+                Expect(Messages(OTHER, 2)),
+            ],
+        )
+        .needing(Excuse::NoSpace),
     ]
 }
