@@ -11,6 +11,7 @@ use super::Condition::{
 use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Use, Wait};
 use super::{Script, isolation};
 use crate::environment::network::LinkFault;
+use crate::excuse::Excuse;
 use crate::history::Step::Acked;
 use crate::plan::operations::Act::{
     CancelConversion, Commit, Consume, Convert, Process, ProcessAcrossSeal, Publish, PublishPlain,
@@ -341,6 +342,19 @@ pub(super) fn all() -> Vec<Script> {
                 &[ExpectWithin(RETRY_TIME, Messages(OTHER, 6))],
             ],
         ),
+        filled(
+            "home-damaged-before-conversion",
+            &[&[
+                // Enough for the messages to move from the journal to segments.
+                Do(LEADER, Publish(400)),
+                Expect(Confirms(406)),
+                Wait(Duration::from_secs(3)),
+                Begin(Fault::DamagedSegments(LEADER)),
+                Do(CLIENT, Publish(1)),
+                Expect(Confirms(407)),
+            ]],
+        )
+        .needing(Excuse::DamagedMessage),
         filled(
             "home-emptied-after-switch",
             &[
