@@ -6,7 +6,7 @@ use broker_core::metadata::ConversionPhase::{Copying, Draining, Failed, Sealed};
 
 use super::Condition::{
     Arrivals, Closes, Confirms, Conversion, CountedAcks, Deliveries, Failover, Follows,
-    HasJobOrResult, IsQuorum, Messages,
+    HasJobOrResult, IsQuorum, Members, Messages,
 };
 use super::Instruction::{self, Begin, Do, End, Expect, ExpectWithin, Use, Wait};
 use super::{Script, isolation};
@@ -385,6 +385,20 @@ pub(super) fn all() -> Vec<Script> {
                 ],
             ],
         ),
+        filled(
+            "home-forgotten-before-conversion",
+            &[&[
+                // The nodes report where the queue is.
+                Wait(Duration::from_secs(1)),
+                Begin(Fault::Replace(LEADER)),
+                Expect(Failover),
+                End(Fault::Replace(LEADER)),
+                ExpectWithin(RETRY_TIME, Members(CLIENT, &[2, 3, 4])),
+                Do(CLIENT, Publish(1)),
+                Expect(Confirms(7)),
+            ]],
+        )
+        .needing(Excuse::ForgottenHome),
         filled(
             "cancel-conversion",
             &[
