@@ -124,7 +124,6 @@ impl Process {
     }
 
     fn record_failure(&self, failure: &Failure, was_full: bool) {
-        history::record(Event::FatalError(self.number));
         let is_tail = |record: &Record| matches!(record.event, Event::UnreadableTail(_));
         let faults = Circumstances {
             lacks_space: was_full || self.disk.may_be_full(),
