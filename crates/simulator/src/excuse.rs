@@ -60,8 +60,6 @@ pub(crate) enum Excuse {
     /// A client cannot tell two copies of a message apart, and is not told of every timeout, so the simulator does not
     /// know whether it holds one (`docs/using/quorum-queues.md`).
     UnknownHolder,
-    /// A replaced message "is removed instead of being requeued" (`docs/reference/work-queues.md`), also by a failover.
-    ReplacedInFailover,
     /// A purge removes its messages only once it is committed (`crates/broker/replication-design.md`).
     PurgeInProgress,
     /// A length limit may refuse early or accept too much around a failover (the same page, "Limits and consumers").

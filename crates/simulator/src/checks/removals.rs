@@ -462,15 +462,7 @@ impl<'a> Subject<'a> {
             copies.any(|other| since < other.arrived && other.arrived < at),
             "no newer message had its key",
         )?;
-        // A leader that is cut off takes back the deliveries to other nodes.
-        let has_failover = self.timeline.has_failover(self.queue(), since..at);
-        self.require_not_held(at).or_else(|why| {
-            require(
-                self.timeline
-                    .excuses(Excuse::ReplacedInFailover, has_failover),
-                why,
-            )
-        })
+        self.require_not_held(at)
     }
 
     /// Counts each earlier message until its last removal, because a failover can undo the others.
