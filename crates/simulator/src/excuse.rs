@@ -26,8 +26,6 @@ pub(crate) enum Excuse {
     DeadLetterAtDeletion,
     /// Messages on their way to a classic queue whose node fails "are sent again" (`crates/broker-core/queue-rules.md`).
     ResentPublish,
-    /// A message that is given up "can arrive twice after a restart" (`docs/reference/flow-control.md`).
-    RepeatedFile,
     /// A rollback turns messages into dead letters, and "some may be duplicates" (`docs/reference/recovery.md`).
     RolledBack,
 

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::Violation;
 use super::jobs::Deferral;
-use super::plain::may_repeat_file;
 use super::timeline::{Entry, NEVER, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, Step};
@@ -97,7 +96,6 @@ fn excuses_second_copy(timeline: &Timeline, publish: &Entry, delivery: &Entry) -
             queue.is_dead_letter_target() && has_failover,
         )
         || timeline.excuses(Excuse::DeadLetterAtDeletion, is_kept && is_deleted)
-        || timeline.excuses(Excuse::RepeatedFile, may_repeat_file(timeline, delivery))
 }
 
 /// Judges a delivery by the earlier ones of its message.

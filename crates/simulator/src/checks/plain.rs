@@ -104,15 +104,6 @@ pub(super) fn may_be_given_up(timeline: &Timeline, delivery: &Entry) -> bool {
             .any(|own| own.step == Step::Plain && timeline.connection(own).crashed() < delivery.at)
 }
 
-/// Returns whether a file with the message may have been published twice before this delivery.
-/// "After a restart it is published again from its beginning" (`session::dead_letter_files`), and so
-/// is what a cut-off node has not seen confirmed.
-pub(super) fn may_repeat_file(timeline: &Timeline, delivery: &Entry) -> bool {
-    let mut given_up = timeline.queues.given_up(delivery.message).iter();
-    delivery.queue.is_default_dead_letter_queue()
-        && given_up.any(|own| timeline.may_be_cut_off(own.node, own.at..delivery.at))
-}
-
 /// Returns whether the node has lost the file of a message before it had to be published.
 pub(super) fn is_lost_with_file(timeline: &Timeline, given_up: &GivenUp) -> bool {
     let time = given_up.at..timeline.notice_deadline(given_up.at);
