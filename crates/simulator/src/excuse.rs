@@ -64,8 +64,6 @@ pub(crate) enum Excuse {
     LengthInFailover,
     /// A group also continues "after 5 s without a commit" (`docs/reference/work-queues.md`).
     StalledGroup,
-    /// A start with a wrong clock takes the jump for time that has passed (`docs/guarantees.md`, "Assumptions").
-    WrongClockAtStart,
     /// A message with an automatic ack and a direct reply are lost with their client (`docs/guarantees.md`).
     EndedReceiver,
     /// A consumer ends with its classic queue's node, and when the cluster gives up on its own

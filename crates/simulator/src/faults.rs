@@ -129,11 +129,7 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
             history::record(Event::Overloaded);
             set_overload(cluster, Some(speed));
         }
-        Fault::ClockJump(machine, ms) => {
-            let is_standalone = cluster.nodes.len() == 1;
-            history::record(Event::ClockJumped { is_standalone });
-            cluster.machine(machine).shift_clock(ms);
-        }
+        Fault::ClockJump(machine, ms) => cluster.machine(machine).shift_clock(ms),
         Fault::LoseDirectory(machine) => cluster.machine(machine).replace_disk(DiskImage::new()),
         Fault::RestoreBackup(machine) => {
             let role = RestoreAs::Member(cluster.number_of(machine));
@@ -235,10 +231,7 @@ pub(crate) fn end(cluster: &mut Cluster, fault: &Fault) {
         Fault::Alarm(machine, alarm) => cluster.machine(machine).set_alarm(alarm, false),
         Fault::ConsumersAway => cluster.workload.set_consumers_away(false),
         Fault::Overload(_) => set_overload(cluster, None),
-        Fault::ClockJump(machine, ms) => {
-            cluster.machine(machine).shift_clock(-ms);
-            history::record(Event::ClockCorrected);
-        }
+        Fault::ClockJump(machine, ms) => cluster.machine(machine).shift_clock(-ms),
         Fault::Drain(machine) => cluster.machine(machine).set_drained(false),
         Fault::Network(ref shape, kind) => {
             for (from, to) in links(cluster, shape) {

@@ -357,12 +357,6 @@ pub(crate) enum Event {
     RolledBack(u64, MessageId),
     /// This node is drained or stopped, so it transfers its leaderships.
     HandsOver(u64),
-    /// The system clock of a node has jumped.
-    ClockJumped {
-        is_standalone: bool,
-    },
-    /// That clock is correct again.
-    ClockCorrected,
     /// A node has noticed where a queue is, up to [`LEADER_POLL_INTERVAL`] after its declaration.
     Placed(Queue, Place),
     /// A node has noticed a leader, up to [`LEADER_POLL_INTERVAL`] after its election.
@@ -522,7 +516,6 @@ impl fmt::Display for Record {
             Event::Forgotten(node) => write!(f, "node {node} is forgotten"),
             Event::Stopping(node) => write!(f, "node {node} begins to stop"),
             Event::Stopped(node) => write!(f, "node {node} has stopped"),
-            Event::ClockCorrected => write!(f, "a clock is corrected"),
             Event::Binding(key) => write!(f, "key {key} is being bound"),
             Event::Bound(key) => write!(f, "key {key} is bound"),
             Event::Unbinding(key) => write!(f, "key {key} is being unbound"),
@@ -532,7 +525,6 @@ impl fmt::Display for Record {
             Event::TransferRequested(group) => write!(f, "the operator transfers group {group}"),
             Event::GroupShrinks => write!(f, "a group is short of a member until the recovery"),
             Event::HandsOver(node) => write!(f, "node {node} hands over its leaderships"),
-            Event::ClockJumped { .. } => write!(f, "a clock jumps"),
             Event::Placed(queue, place) => write!(f, "{} is in {place:?}", queue.name()),
             Event::Elected {
                 group,

@@ -289,9 +289,6 @@ impl Message<'_> {
         }
         if let Some(delivery) = self.first_delivery(self.pipeline.last().0)
             && delivery.at + CLOCK_RESOLUTION < earliest
-            && !self
-                .timeline
-                .excuses_wrong_time(self.entries[0].at..delivery.at)
         {
             let text = format!("was delivered {:?} early", earliest - delivery.at);
             violations.push(Violation::of_message(Check::TooEarly, delivery, &text));

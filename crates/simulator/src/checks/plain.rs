@@ -200,7 +200,6 @@ impl Publish<'_> {
 
     fn judge(&self, given_up: &GivenUp) -> Result<(), &'static str> {
         let (timeline, at, queue) = (self.timeline, given_up.at, given_up.queue.queue);
-        let time = self.entry.at..at;
         require(
             given_up.is_kept
                 || timeline.excuses(
@@ -211,8 +210,7 @@ impl Publish<'_> {
         )?;
         match given_up.reason {
             GiveUpReason::HoldTimeout => require(
-                self.entry.at + hold_timeout(self.pipeline, queue) <= at + CLOCK_RESOLUTION
-                    || timeline.excuses_wrong_time(time),
+                self.entry.at + hold_timeout(self.pipeline, queue) <= at + CLOCK_RESOLUTION,
                 "it had not waited that long",
             ),
             GiveUpReason::NodeStopped => require(
@@ -236,8 +234,7 @@ impl Publish<'_> {
                             .queues
                             .switched_at(queue)
                             .is_some_and(|switch| switch < at)
-                        || timeline.has_fault_besides_alarms(since..since)
-                        || timeline.excuses_wrong_time(time),
+                        || timeline.has_fault_besides_alarms(since..since),
                     "its queue's node had not been away that long",
                 )
             }

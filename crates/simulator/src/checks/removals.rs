@@ -444,9 +444,7 @@ impl<'a> Subject<'a> {
             || self.queue().has_cause(Cause::Ttl)
             || matches!(self.queue(), Queue::DelayStore(_));
         require(has_ttl, "its queue has no TTL")?;
-        let since = self.published_at();
-        let is_old =
-            since + DELAY <= at + CLOCK_RESOLUTION || self.timeline.excuses_wrong_time(since..at);
+        let is_old = self.published_at() + DELAY <= at + CLOCK_RESOLUTION;
         require(is_old, "it was younger than its TTL")?;
         self.require_not_held(at)
     }

@@ -136,8 +136,6 @@ pub(super) struct Timeline {
     elections: Vec<Election>,
     /// The administrator's actions, each until it was undone.
     actions: Vec<(Action, Range<Duration>)>,
-    /// The times in which a clock is wrong, and whether it is that of a standalone node.
-    clock_jumps: Vec<(Range<Duration>, bool)>,
     /// For each stage, when its link has begun to run, and on which node.
     link_starts: BTreeMap<Queue, Vec<(Duration, u64)>>,
     /// For each stage, when its link first stopped near the stage's delivery limit.
@@ -349,18 +347,6 @@ impl Timeline {
             Event::DispatchedLate(time) => drop(self.late_dispatches.insert(at, time)),
             Event::GroupShrinks => self.short_groups.push(period(&[])),
             Event::HandsOver(node) => self.handovers.push(period(&[node])),
-            Event::ClockJumped { is_standalone } => {
-                self.clock_jumps.push((at..NEVER, is_standalone))
-            }
-            Event::ClockCorrected => {
-                if let Some((jump, _)) = self
-                    .clock_jumps
-                    .iter_mut()
-                    .find(|(jump, _)| jump.end == NEVER)
-                {
-                    jump.end = at;
-                }
-            }
             Event::Placed(queue, place) => {
                 let places = self.places.entry(queue).or_default();
                 if let Some((_, time)) = places.last_mut() {
@@ -506,25 +492,6 @@ impl Timeline {
     pub(super) fn has_action(&self, action: Action, time: Range<Duration>) -> bool {
         let mut actions = self.actions.iter();
         actions.any(|(own, during)| *own == action && overlap(during, &time))
-    }
-
-    /// Returns whether a node may have started in this time without knowing how long it was stopped. That
-    /// takes a wrong clock on a standalone node, or on several nodes.
-    pub(super) fn excuses_wrong_time(&self, time: Range<Duration>) -> bool {
-        let mut faults = self
-            .disturbances
-            .iter()
-            .filter(|fault| fault.overlaps(&time));
-        let applies = faults.any(|fault| {
-            let jumps = self
-                .clock_jumps
-                .iter()
-                .filter(|(jump, _)| fault.overlaps(jump));
-            let jumps = Vec::from_iter(jumps);
-            matches!(jumps[..], [(_, true)] | [_, _, ..])
-                && self.exits.iter().any(|(at, _)| fault.time.contains(at))
-        });
-        self.excuses(Excuse::WrongClockAtStart, applies)
     }
 
     /// Returns whether a key was bound, or `None` unless that is certain for all of this time.

@@ -91,18 +91,6 @@ fn a_ttl_explains_only_an_old_ready_message_that_it_has_removed() {
         expire(empty().stored(1).delivered(1).wait(400)),
         [Check::Removal]
     );
-    let jumped = |is_standalone| {
-        empty()
-            .stored(1)
-            .fault(1)
-            .then(Event::ClockJumped { is_standalone })
-    };
-    assert_eq!(expire(jumped(true)), [Check::Removal]);
-    assert_eq!(
-        expire(jumped(false).then(Event::Ended(1))),
-        [Check::Removal]
-    );
-    assert_eq!(expire(jumped(true).then(Event::Ended(1))), []);
 }
 
 #[test]
