@@ -108,8 +108,6 @@ pub(crate) enum Excuse {
     TimeoutOfWorker,
     /// "A pause, an edit, a move and a restart of the node can each cost one more delivery" (`docs/reference/shovels.md`).
     InterruptedLink,
-    /// The link of a federated queue assumes that queue's limit (`docs/reference/federation.md`), and 1 leaves no margin.
-    LinkWithoutMargin,
 
     // Nodes that lose data.
     /// After a restore, a node's "classic queues are as they were in the copy" (`docs/reference/recovery.md`).

@@ -9,7 +9,7 @@ use super::restarts::{is_stage_touched, may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, Step};
-use crate::pipeline::{Action, CONSUMER_TIMEOUT, Hop, Pipeline, Setting, Site, Stage, StageKind};
+use crate::pipeline::{Action, CONSUMER_TIMEOUT, Hop, Pipeline, Site, Stage, StageKind};
 use crate::queues::Queue;
 
 /// Without a fault, only flow control makes a worker wait this long for one answer. It is also time
@@ -79,14 +79,9 @@ fn may_near_limit(
     source: Queue,
     time: Range<Duration>,
 ) -> bool {
-    let (Some(stage), Some((_, target))) = (pipeline.stage(source), pipeline.after(source)) else {
+    let (Some(stage), Some(_)) = (pipeline.stage(source), pipeline.after(source)) else {
         return false;
     };
-    // The link of a federated queue assumes "the federated queue's `x-delivery-limit` if that is lower"
-    // (`docs/reference/federation.md`), and a limit of 1 leaves it no margin.
-    let has_no_margin = stage.hop == Some(Hop::FederatedQueue)
-        && !stage.has_low_remote_limit()
-        && target.has(Setting::LowDeliveryLimit);
     // "A pause, an edit, a move and a restart of the node can each cost one more delivery." A link that
     // is held back does not run after these, so its start is not recorded.
     let mut actions = [Action::PauseLink, Action::EditLink, Action::EditLinkOften].into_iter();
@@ -95,7 +90,6 @@ fn may_near_limit(
         || may_interrupt_hop(timeline, source, time)
         || stage.has_link_timeout();
     timeline.excuses(Excuse::InterruptedLink, is_interrupted)
-        || timeline.excuses(Excuse::LinkWithoutMargin, has_no_margin)
 }
 
 /// The way of one message from a stage to the next.
