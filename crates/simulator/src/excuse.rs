@@ -128,8 +128,6 @@ pub(crate) enum Excuse {
     StallInFault,
     /// A failover may take "four round trips on the slowest link" longer (the same section).
     SlowLink,
-    /// It may take "5 seconds if another node has only just restarted after a crash" (the same sentence).
-    CrashedVoter,
     /// "A node whose disk fails a write stops" (`docs/guarantees.md`).
     FailedWrite,
     /// A start needs free space, and a stop does not wait for it (`crates/broker/disk-rules.md`).

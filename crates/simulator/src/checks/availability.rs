@@ -1,6 +1,6 @@
 //! Measures how long publishers wait for confirms, and checks that a failover nacks nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -16,9 +16,6 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(5);
 /// How often a confirm may wait for a slow link, in addition. A publish through a follower makes two round
 /// trips, and may first wait as long for the batch before it.
 const LINK_CROSSINGS: u32 = 8;
-/// How much longer an election may take if one of its voters has not caught up since a crash
-/// (`docs/reference/clustering.md`).
-const CRASHED_VOTER_WAIT: Duration = Duration::from_secs(5);
 
 /// A time in which a publisher wanted a confirm and got none. A nack does not end it.
 pub(crate) struct Stall {
@@ -111,21 +108,6 @@ pub(crate) fn stalls(records: &[Record], end: Duration) -> Vec<Stall> {
     stalls
 }
 
-/// Returns whether the cluster has recovered from a crash so shortly before this time that the node may not
-/// have seen a commit since.
-fn follows_crash(records: &[Record], at: Duration) -> bool {
-    let (mut stopped, mut has_crash, mut recovered_at) = (BTreeSet::new(), false, None);
-    for record in records.iter().take_while(|record| record.at <= at) {
-        match record.event {
-            Event::Stopped(node) => drop(stopped.insert(node)),
-            Event::Ended(node) => has_crash |= !stopped.remove(&node),
-            Event::Recovered if std::mem::take(&mut has_crash) => recovered_at = Some(record.at),
-            _ => {}
-        }
-    }
-    recovered_at.is_some_and(|recovered_at| at < recovered_at + FAILOVER_TIME)
-}
-
 /// Reports the stalls that are too long for their cause, and returns the longest one that no
 /// episode excuses.
 pub(super) fn check(
@@ -150,23 +132,17 @@ pub(super) fn check(
         if !(is_long || stall.has_nack) || timeline.excuses(Excuse::StallInFault, is_excused) {
             continue;
         }
-        let has_crashed_voter = || {
-            length <= FAILOVER_TIME_MAX + CRASHED_VOTER_WAIT
-                && follows_crash(records, stall.time.start)
-        };
-        let (check, what) = if is_long
-            && !timeline.excuses(Excuse::SlowLink, length <= FAILOVER_TIME_MAX)
-            && !timeline.excuses(Excuse::CrashedVoter, has_crashed_voter())
-        {
-            (
-                Check::FailoverTime,
-                format!("no confirm for {:.2?}", stall.length()),
-            )
-        } else if stall.has_nack {
-            (Check::FailoverNack, "a nack".to_owned())
-        } else {
-            continue;
-        };
+        let (check, what) =
+            if is_long && !timeline.excuses(Excuse::SlowLink, length <= FAILOVER_TIME_MAX) {
+                (
+                    Check::FailoverTime,
+                    format!("no confirm for {:.2?}", stall.length()),
+                )
+            } else if stall.has_nack {
+                (Check::FailoverNack, "a nack".to_owned())
+            } else {
+                continue;
+            };
         let text = format!("c{} on node {} got {what}", stall.connection, stall.node);
         violations.push(Violation {
             connection: Some(stall.connection),
