@@ -126,8 +126,6 @@ pub(crate) enum Excuse {
     FaultBesideAlarm,
     /// Only clients on healthy nodes are served, and only with a healthy majority and no alarm (`docs/guarantees.md`).
     StallInFault,
-    /// A failover may take "four round trips on the slowest link" longer (the same section).
-    SlowLink,
     /// "A node whose disk fails a write stops" (`docs/guarantees.md`).
     FailedWrite,
     /// A start needs free space, and a stop does not wait for it (`crates/broker/disk-rules.md`).

@@ -13,8 +13,8 @@ use crate::history::{Check, ConnectionId, Event, Record, Step};
 pub(crate) const FAILOVER_TIME: Duration = Duration::from_secs(3);
 /// The bound for each seed. It allows for further elections, whose timeouts are random.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(5);
-/// How often a confirm may wait for a slow link, in addition. A publish through a follower makes two round
-/// trips, and may first wait as long for the batch before it.
+/// How often a confirm may wait for a slow link, in addition to [`FAILOVER_TIME`]. A publish through a follower
+/// makes two round trips, and may first wait as long for the batch before it.
 const LINK_CROSSINGS: u32 = 8;
 
 /// A time in which a publisher wanted a confirm and got none. A nack does not end it.
@@ -132,17 +132,14 @@ pub(super) fn check(
         if !(is_long || stall.has_nack) || timeline.excuses(Excuse::StallInFault, is_excused) {
             continue;
         }
-        let (check, what) =
-            if is_long && !timeline.excuses(Excuse::SlowLink, length <= FAILOVER_TIME_MAX) {
-                (
-                    Check::FailoverTime,
-                    format!("no confirm for {:.2?}", stall.length()),
-                )
-            } else if stall.has_nack {
-                (Check::FailoverNack, "a nack".to_owned())
-            } else {
-                continue;
-            };
+        let (check, what) = if is_long {
+            (
+                Check::FailoverTime,
+                format!("no confirm for {:.2?}", stall.length()),
+            )
+        } else {
+            (Check::FailoverNack, "a nack".to_owned())
+        };
         let text = format!("c{} on node {} got {what}", stall.connection, stall.node);
         violations.push(Violation {
             connection: Some(stall.connection),
