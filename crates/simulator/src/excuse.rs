@@ -111,8 +111,6 @@ pub(crate) enum Excuse {
     DamagedMessage,
     /// After damage to the journal, "acknowledged messages may be delivered again" (`docs/reference/recovery.md`).
     DamagedAck,
-    /// The replica of a damaged member differs until it is repaired (`docs/reference/recovery.md`).
-    DamagedReplica,
     /// Removing a node deletes its classic queues (`docs/guarantees.md`).
     ForgottenHome,
 

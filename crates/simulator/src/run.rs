@@ -20,7 +20,7 @@ use crate::environment::scheduler;
 use crate::epoch_ends::EpochEndRecorder;
 use crate::history::{self, Check, Event, NOTICE_TIME, Record, Step};
 use crate::link_starts::LinkStartRecorder;
-use crate::plan::{Course, Plan, Scenario};
+use crate::plan::{Course, Plan};
 use crate::queues::Queue;
 use crate::replica_differences::DifferenceRecorder;
 
@@ -291,14 +291,13 @@ fn read_logs(plan: &Plan, filter: Option<Targets>) {
             filter.with_target("openraft", LevelFilter::OFF)
         }
     };
-    let has_disk_damage = plan.is_scrubbed() || plan.scenario == Some(Scenario::DamagedSegments);
     let branches = without_openraft(Targets::new().with_default(LevelFilter::INFO));
     tracing_subscriber::registry()
         .with(
             BranchRecorder
                 .and_then(LinkStartRecorder)
                 .and_then(EpochEndRecorder)
-                .and_then(DifferenceRecorder { has_disk_damage })
+                .and_then(DifferenceRecorder)
                 .with_filter(branches),
         )
         .with(lines.with_filter(without_openraft(filter.unwrap_or_default())))
