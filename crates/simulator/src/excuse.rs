@@ -123,8 +123,6 @@ pub(crate) enum Excuse {
     FailedWrite,
     /// A start needs free space, and a stop does not wait for it (`crates/broker/disk-rules.md`).
     NoSpace,
-    /// A member verifies its files only at the beginning of its start (`crates/broker/repair-rules.md`).
-    DamageDuringStart,
     /// A node whose history has diverged "restarts itself" (`docs/reference/recovery.md`).
     Divergence,
     /// The number of groups "cannot be lowered" (`docs/reference/clustering.md`).

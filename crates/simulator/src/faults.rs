@@ -96,7 +96,7 @@ pub(crate) fn begin(cluster: &mut Cluster, fault: &Fault, until: Duration, statu
         }
         Fault::DamagedFiles(machine) => {
             history::record(Event::FilesDamaged(cluster.number_of(machine)));
-            note_damage(cluster.machine(machine).damage_files());
+            note_damage(cluster.machine(machine).disk.damage_files());
         }
         Fault::DamagedLastWrite(machine, group) => {
             let node = cluster.machine(machine);

@@ -245,15 +245,6 @@ impl Node {
         self.has_lost_power = true;
     }
 
-    /// Damages files of any kind, and describes each.
-    pub(crate) fn damage_files(&self) -> Vec<String> {
-        if let Some(Process { control, .. }) = &self.process {
-            let is_starting = control.phase.with(|phase| matches!(phase, Phase::Starting));
-            control.has_late_damage.with(|has| *has |= is_starting);
-        }
-        self.disk.damage_files()
-    }
-
     /// Kills the process and replaces the contents of the disk.
     pub(crate) fn replace_disk(&mut self, image: DiskImage) {
         self.kill();

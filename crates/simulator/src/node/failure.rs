@@ -33,8 +33,6 @@ pub(super) struct Circumstances {
     /// Whether its disk may have been full when it began to start or to stop, or when it failed.
     pub(super) lacks_space: bool,
     pub(super) has_failed_sync: bool,
-    /// Whether files were damaged during its start, which has not loaded the queues.
-    pub(super) has_late_damage: bool,
     pub(super) lacks_groups: bool,
     /// Whether any node has had an unreadable tail. Only a majority that has passed over one may make a member roll back.
     pub(super) has_unreadable_tail: bool,
@@ -57,9 +55,6 @@ pub(super) fn judge(node: u64, failure: &Failure, faults: Circumstances) -> Resu
         }
         Start(_) | Stop(OpenError::Storage(_)) if faults.lacks_space => Excuse::NoSpace,
         Start(_) | Running(_) | Stop(_) if faults.has_failed_sync => Excuse::FailedWrite,
-        Start(_) | Running(FatalError::Other(_)) if faults.has_late_damage => {
-            Excuse::DamageDuringStart
-        }
         _ => return Err((Check::FatalStop, format!("node {node} failed: {failure}"))),
     })
 }

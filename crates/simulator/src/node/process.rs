@@ -70,9 +70,6 @@ pub(super) struct Control {
     pub(super) phase: Shared<Phase>,
     /// The broker from its opening on, for its counts.
     pub(super) opened: Shared<Option<Broker>>,
-    /// Whether files were damaged during its start, so perhaps after it had verified them. This is
-    /// cleared when the start has ended well.
-    pub(super) has_late_damage: Shared<bool>,
     pub(super) stop: Notify,
     pub(super) is_drained: watch::Sender<bool>,
     pub(super) alarms: watch::Sender<Vec<Alarm>>,
@@ -128,7 +125,6 @@ impl Process {
         let faults = Circumstances {
             lacks_space: was_full || self.disk.may_be_full(),
             has_failed_sync: self.disk.take_failed_sync(),
-            has_late_damage: self.control.has_late_damage.with(|has| *has),
             lacks_groups: self.lacks_groups,
             has_unreadable_tail: history::read(|records| records.iter().any(is_tail)),
         };
@@ -210,7 +206,6 @@ impl Process {
             () = accounting::check_periodically(broker, &self.plan) => {
                 unreachable!("it never returns")
             }
-            () = follow_loading(broker, &self.control) => unreachable!("it never returns"),
             () = self.control.stop.notified() => Ok(links),
         }
     }
@@ -250,15 +245,6 @@ impl Process {
         history::record(Event::Stopped(self.number));
         Ok(())
     }
-}
-
-/// Ends the time in which damage from the start may fail the node.
-async fn follow_loading(broker: &Broker, control: &Control) {
-    broker.queues_loaded().await;
-    if broker.fatal_error().is_none() {
-        control.has_late_damage.with(|has| *has = false);
-    }
-    std::future::pending().await
 }
 
 /// Drains and revives the node as the director asks.
