@@ -99,8 +99,6 @@ pub(crate) enum Excuse {
     DroppedCopy,
     /// Waiting counts if a node "crashes or becomes unreachable" (`docs/reference/shovels.md`).
     CountInFault,
-    /// A timeout counts unless the connection was blocked (`docs/reference/quorum-queues.md`).
-    TimeoutOfWorker,
     /// "A pause, an edit, a move and a restart of the node can each cost one more delivery" (`docs/reference/shovels.md`).
     InterruptedLink,
 

@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-pub(crate) use self::declarations::{
-    CONSUMER_TIMEOUT, EXPIRES, HOLD_TIMEOUT, LINK_PASSWORD, link_name, map_of,
-};
+pub(crate) use self::declarations::{EXPIRES, HOLD_TIMEOUT, LINK_PASSWORD, link_name, map_of};
 use crate::queues::Queue;
 pub(crate) use crate::queues::{DELAY, Site};
 

@@ -470,24 +470,6 @@ impl Timeline {
         })
     }
 
-    /// Returns the longest part of this time in which the entry's worker waited for one answer of
-    /// its destination.
-    pub(super) fn longest_wait(&self, entry: &Entry, time: Range<Duration>) -> Duration {
-        let steps = self.in_pipeline.values().flatten();
-        let mut steps = Vec::from_iter(steps.filter(|own| own.connection == entry.connection));
-        steps.sort_by_key(|own| own.at);
-        let mut waits = Vec::new();
-        for (at, step) in steps.iter().enumerate() {
-            if matches!(step.step, Step::Forwarding | Step::Committing) {
-                let mut later = steps[at..].iter();
-                let answer = later.find(|own| matches!(own.step, Step::Answered | Step::Committed));
-                let end = answer.map_or(self.connection(entry).closing, |own| own.at);
-                waits.push(end.min(time.end).saturating_sub(step.at.max(time.start)));
-            }
-        }
-        waits.into_iter().max().unwrap_or_default()
-    }
-
     /// Returns whether the administrator was busy with this action at some point of this time.
     pub(super) fn has_action(&self, action: Action, time: Range<Duration>) -> bool {
         let mut actions = self.actions.iter();

@@ -9,12 +9,8 @@ use super::restarts::{is_stage_touched, may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, Step};
-use crate::pipeline::{Action, CONSUMER_TIMEOUT, Hop, Pipeline, Site, Stage, StageKind};
+use crate::pipeline::{Action, Hop, Pipeline, Site, Stage, StageKind};
 use crate::queues::Queue;
-
-/// Without a fault, only flow control makes a worker wait this long for one answer. It is also time
-/// enough for the worker's node to tell the queue's leader.
-const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
 /// Judges the entries of one message.
 pub(super) fn check(
@@ -129,10 +125,7 @@ impl HopOfMessage<'_> {
         let time = self.entries[0].at..entry.at;
         let is_explained = match self.stage.hop {
             Some(Hop::Rejection) => true,
-            _ if self.has_worker() => {
-                let mut held = self.deliveries().filter(|(own, _)| own.at < entry.at);
-                self.has_fault(time) || held.any(|(own, _)| self.may_time_out(own))
-            }
+            _ if self.has_worker() => self.has_fault(time),
             // A link stops before it reaches the limit of another broker.
             _ if self.stage.site == Site::Remote => false,
             // "Unless a node of the source crashes or becomes unreachable" (`docs/reference/shovels.md`).
@@ -155,10 +148,7 @@ impl HopOfMessage<'_> {
         }
         let deliveries = self.deliveries();
         for ((first, before), (second, after)) in deliveries.clone().zip(deliveries.skip(1)) {
-            if after > before
-                && !self.may_time_out(first)
-                && !self.has_fault(first.at..second.at)
-                && !self.may_be_copies(second)
+            if after > before && !self.has_fault(first.at..second.at) && !self.may_be_copies(second)
             {
                 let text = format!("has counted c{}'s wait as a delivery", first.connection);
                 violations.push(Violation::of_message(Check::WaitCount, second, &text));
@@ -179,18 +169,6 @@ impl HopOfMessage<'_> {
             || is_touched(self.next)
             || has_sibling && is_touched(Queue::Sibling);
         self.timeline.excuses(Excuse::CountInFault, applies)
-    }
-
-    /// Returns whether a consumer timeout may have counted against this delivery. Exempt is only
-    /// "the timeout of a delivery during which its connection was blocked".
-    fn may_time_out(&self, delivery: &Entry) -> bool {
-        // The timeout of an older delivery can end the connection, with all that it holds.
-        let closing = self.timeline.connection(delivery).closing;
-        let lost_at = closing.min(delivery.at + CONSUMER_TIMEOUT);
-        let time = lost_at.saturating_sub(CONSUMER_TIMEOUT)..lost_at;
-        let applies = self.stage.has_consumer_timeout()
-            && (self.may_refuse || self.timeline.longest_wait(delivery, time) < BLOCKED_AFTER);
-        self.timeline.excuses(Excuse::TimeoutOfWorker, applies)
     }
 
     /// Returns whether the stage may have got the message twice. Each copy has a count of its own.

@@ -19,7 +19,7 @@ pub(crate) const EXPIRES: Duration = Duration::from_secs(10);
 pub(crate) const HOLD_TIMEOUT: Duration = Duration::from_millis(700);
 const HOLD_TIMEOUT_MS: i64 = HOLD_TIMEOUT.as_millis() as i64;
 /// Consumers sometimes take longer than this.
-pub(crate) const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1);
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1);
 const CONSUMER_TIMEOUT_MS: i64 = CONSUMER_TIMEOUT.as_millis() as i64;
 
 impl Stage {

@@ -236,21 +236,20 @@ fn a_length_limit_excuses_no_dead_letter() {
 }
 
 #[test]
-fn a_timeout_counts_only_at_a_worker_that_is_not_blocked() {
+fn the_timeout_of_a_waiting_worker_does_not_count() {
     let worker = pipeline(Hop::ConfirmThenAck, &[Setting::TimeoutReturn]);
-    let after_wait_of = |ms| {
-        let waited = accepted()
-            .steps(2, 1, &[FIRST, Forwarding])
-            .wait(ms)
-            .steps(2, 1, &[Answered]);
-        let counted = waited.wait(1_000).steps(3, 1, &[again(1), Acked]);
+    let redelivered = |count| {
+        let waited = accepted().steps(2, 1, &[FIRST, Forwarding]).wait(1_600);
+        let counted = waited
+            .steps(2, 1, &[Answered])
+            .steps(3, 1, &[again(count), Acked]);
         violated(
             &worker,
             &counted.in_queue(LAST).steps(3, 1, &[FIRST, Acked]),
         )
     };
-    assert_eq!(after_wait_of(100), []);
-    assert_eq!(after_wait_of(600), [Check::WaitCount]);
+    assert_eq!(redelivered(0), []);
+    assert_eq!(redelivered(1), [Check::WaitCount]);
 }
 
 #[test]
