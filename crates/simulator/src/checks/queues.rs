@@ -89,14 +89,6 @@ fn check_single_active(timeline: &Timeline, queue: Queue, violations: &mut Vec<V
     }
 }
 
-/// Returns whether `reject-publish` could not refuse a confirmed message: "publishes that are being
-/// replicated when the leader changes are accepted even above the limit"
-/// (`crates/broker/replication-design.md`).
-fn was_accepted_in_failover(timeline: &Timeline, confirmed: &Entry) -> bool {
-    let published_at = timeline.by_message[&confirmed.message][0].at;
-    timeline.has_failover(confirmed.queue, published_at..confirmed.at)
-}
-
 fn is_purged(timeline: &Timeline, message: MessageId, before: Duration) -> bool {
     let mut steps = timeline
         .queues
@@ -108,14 +100,11 @@ fn is_purged(timeline: &Timeline, message: MessageId, before: Duration) -> bool 
 
 /// Counts the messages that are confirmed and not acknowledged, which the queue certainly holds.
 fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violation>) {
-    // Each with whether a failover may have kept the queue from refusing it.
-    let (mut held, mut gone) = (BTreeMap::new(), BTreeSet::new());
+    let (mut held, mut gone) = (BTreeSet::new(), BTreeSet::new());
     for entry in timeline.entries.iter().filter(|own| own.queue == queue) {
         match entry.step {
             Step::Confirmed if !gone.contains(&entry.message) => {
-                let is_forced =
-                    queue == Queue::MaxLength && was_accepted_in_failover(timeline, entry);
-                held.insert(entry.message, is_forced);
+                held.insert(entry.message);
             }
             Step::Acked | Step::Returned => {
                 held.remove(&entry.message);
@@ -126,7 +115,7 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
         if timeline.queues.has_deletion(queue, entry.at) {
             return;
         }
-        held.retain(|message, _| !is_purged(timeline, *message, entry.at));
+        held.retain(|message| !is_purged(timeline, *message, entry.at));
         let (check, margin) = match queue {
             // Each node admits publishes by the last size that it has heard of.
             Queue::Capacity => (Check::Capacity, 1 + queue.publishers() * PUBLISH_WINDOW),
@@ -145,14 +134,7 @@ fn check_length(timeline: &Timeline, queue: Queue, violations: &mut Vec<Violatio
                 )
             }
         };
-        let is_forced = || {
-            queue == Queue::MaxLength && was_accepted_in_failover(timeline, entry)
-                || held.values().filter(|is_forced| !**is_forced).count() <= LENGTH_LIMIT + margin
-        };
-        if matches!(entry.step, Step::Confirmed)
-            && held.len() > LENGTH_LIMIT + margin
-            && !timeline.excuses(Excuse::LengthInFailover, is_forced())
-        {
+        if matches!(entry.step, Step::Confirmed) && held.len() > LENGTH_LIMIT + margin {
             let text = format!(
                 "was confirmed as message {} with a limit of {LENGTH_LIMIT}",
                 held.len()

@@ -441,7 +441,6 @@ fn a_queue_stays_near_its_limit() {
         .fault(2)
         .confirmed(most + 1)
         .violates(&[Check::LengthLimit]);
-    full.clone().fault(1).confirmed(most + 1).violates(&[]);
     full.clone()
         .confirmed(most + 1)
         .violates(&[Check::LengthLimit]);
