@@ -50,8 +50,6 @@ pub(crate) enum Excuse {
     DeathByFaults,
 
     // Removals and limits.
-    /// Only a leader's committed decisions count (`crates/broker/replication-design.md`, "Failover").
-    UndoneRemoval,
     /// A client cannot tell two copies of a message apart, and is not told of every timeout, so the simulator does not
     /// know whether it holds one (`docs/using/quorum-queues.md`).
     UnknownHolder,

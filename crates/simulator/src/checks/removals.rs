@@ -53,11 +53,7 @@ pub(super) fn check(
             .final_removal()
             .map(|last| (last.reason, last.decided));
         for (reason, seen) in deaths.chain(removal) {
-            let is_undone =
-                || matches!(seen.step, CopyStep::Died(_)) && subject.is_by_deposed_leader(&seen);
-            if let Err(why) = subject.judge(reason, seen.at)
-                && !timeline.excuses(Excuse::UndoneRemoval, is_undone())
-            {
+            if let Err(why) = subject.judge(reason, seen.at) {
                 let check = if reason == RemovalReason::DeliveryLimit {
                     Check::ExtraCount
                 } else {
@@ -377,7 +373,7 @@ impl<'a> Subject<'a> {
                 )?;
                 let mut originals = self.other_copies().filter(|other| is_original(other));
                 require(
-                    originals.any(|copy| !Self { copy, ..*self }.has_failed(self.copy.arrived, at)),
+                    originals.any(|copy| !Self { copy, ..*self }.has_failed(self.copy.arrived)),
                     "its original had left unprocessed",
                 )
             }
@@ -389,9 +385,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Returns whether it had died or left unprocessed before `before`, and no fault or failover
-    /// can have brought it back until `until`.
-    fn has_failed(&self, before: Duration, until: Duration) -> bool {
+    /// Returns whether it had died or left unprocessed before this time.
+    fn has_failed(&self, before: Duration) -> bool {
         use RemovalReason::{Acked, AutoAcked};
         let died = self
             .copy
@@ -406,14 +401,7 @@ impl<'a> Subject<'a> {
                     .or(last.map(|last| last.effective_at))
             }
         };
-        failed_at.is_some_and(|at| {
-            at < before
-                && !self.timeline.excuses(
-                    Excuse::UndoneRemoval,
-                    self.timeline.faults_during(at..until) > 0
-                        || self.timeline.has_failover(self.queue(), at..until),
-                )
-        })
+        failed_at.is_some_and(|at| at < before)
     }
 
     /// A cut-off node keeps the messages that it accepts for "a classic queue that the other nodes
@@ -499,9 +487,6 @@ impl<'a> Subject<'a> {
                         && own.time.contains(&at)
                 })
         };
-        // A message that is delivered after its removal has come back in a failover.
-        let is_delivered_later =
-            |seen: &Observation| seen.step == CopyStep::Dispatched && seen.at >= at;
         // What the same turn has delivered after the choice was still ready then.
         let previous = self.copy.steps.iter().rfind(|seen| seen.at < at);
         let choice = previous.filter(|seen| seen.step == CopyStep::Overflowed);
@@ -511,7 +496,6 @@ impl<'a> Subject<'a> {
             let excuse = match copy.removals().next_back().filter(|last| last.at < at) {
                 None => None,
                 Some(last) if is_being_purged(last) => Some(Excuse::PurgeInProgress),
-                Some(_) if copy.steps.iter().any(is_delivered_later) => Some(Excuse::UndoneRemoval),
                 Some(_) => return None,
             };
             let held = drops.then(|| Self { copy, ..*self }.unsettled_delivery(chosen_at));
