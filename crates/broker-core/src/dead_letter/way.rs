@@ -12,9 +12,10 @@ use crate::settings::{DeadLetterStrategy, QueueSettings};
 pub enum DeadLetterWay {
     /// It is removed.
     Drop,
-    /// It leaves its queue and is published once. If no target takes it, it is dropped, unless it is an
-    /// [`DeadLetterCause::Untaken`].
+    /// It leaves its queue and is published once. If no target takes it, it is dropped.
     PublishOnce,
+    /// Like `PublishOnce`, but if no target takes it, a copy in memory goes to the default dead-letter queue.
+    PublishWithSpare,
     /// If no target takes it, it goes to the default dead-letter queue, where it gives way to others.
     /// If a target could not be reached, it is treated like `Keep`.
     KeepWhileRoom,
@@ -34,7 +35,9 @@ impl DeadLetterWay {
     /// not be reached does so only if that queue is full and it has left its source, where it would wait.
     pub fn gives_way(self, is_unreached: bool, is_queue_full: bool) -> bool {
         match self {
-            Self::Drop | Self::PublishOnce => !is_unreached || is_queue_full,
+            Self::Drop | Self::PublishOnce | Self::PublishWithSpare => {
+                !is_unreached || is_queue_full
+            }
             Self::KeepWhileRoom => !is_unreached,
             Self::Keep | Self::KeepUntilConfirmed => false,
         }
@@ -48,8 +51,8 @@ pub enum DeadLetterCause {
     Died(DeathReason),
     /// A length limit has removed it, and its queue has too many pending dead letters already.
     Flood,
-    /// It has left its queue in a flood, or `reject-publish-dlx` has refused it, and no target has taken it.
-    Untaken,
+    /// It has left its queue already, or `reject-publish-dlx` has refused it.
+    Departed(DeathReason),
     /// It is a pending dead letter, which the queue may have kept under other settings.
     Pending(DeathReason),
     /// It is a pending dead letter of a queue that is deleted.
@@ -103,18 +106,23 @@ impl DeadLetterRules {
     /// Returns the way of a message.
     pub fn way(self, cause: DeadLetterCause) -> DeadLetterWay {
         use DeadLetterCause::{
-            Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, Untaken,
+            Departed, Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted,
         };
-        use DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
-        use DeathReason::DeliveryLimit;
+        use DeadLetterWay::{
+            Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce, PublishWithSpare,
+        };
+        use DeathReason::{DeliveryLimit, MaxLength};
 
         let keeps_unrouted = self.uses_default_queue && !self.is_ephemeral;
         match cause {
-            Died(_) | Flood | Untaken | Pending(_) if self.is_at_least_once => KeepUntilConfirmed,
+            Died(_) | Flood | Pending(_) if self.is_at_least_once => KeepUntilConfirmed,
+            Departed(MaxLength) if self.is_at_least_once => PublishWithSpare,
 
             Died(DeliveryLimit) | GivenUp | Diverged if self.uses_default_queue => Keep,
-            Died(_) | Untaken if self.has_exchange && keeps_unrouted => KeepWhileRoom,
+            Died(_) if self.has_exchange && keeps_unrouted => KeepWhileRoom,
+            Flood | Departed(MaxLength) if self.has_exchange && keeps_unrouted => PublishWithSpare,
             Died(_) | Flood if self.has_exchange => PublishOnce,
+            Departed(_) => PublishOnce,
 
             Pending(DeliveryLimit) => Keep,
             Pending(_) => KeepWhileRoom,
@@ -123,9 +131,7 @@ impl DeadLetterRules {
             SourceDeleted(DeliveryLimit) if self.uses_default_queue => Keep,
             SourceDeleted(_) | DueWithoutRoute if keeps_unrouted => KeepWhileRoom,
 
-            Died(_) | Flood | Untaken | SourceDeleted(_) | DueWithoutRoute | GivenUp | Diverged => {
-                Drop
-            }
+            Died(_) | Flood | SourceDeleted(_) | DueWithoutRoute | GivenUp | Diverged => Drop,
         }
     }
 }
@@ -133,9 +139,11 @@ impl DeadLetterRules {
 #[cfg(test)]
 mod tests {
     use super::DeadLetterCause::{
-        Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted, Untaken,
+        Departed, Died, Diverged, DueWithoutRoute, Flood, GivenUp, Pending, SourceDeleted,
     };
-    use super::DeadLetterWay::{Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce};
+    use super::DeadLetterWay::{
+        Drop, Keep, KeepUntilConfirmed, KeepWhileRoom, PublishOnce, PublishWithSpare,
+    };
     use super::DeathReason::{DeliveryLimit, Expired, MaxLength, Rejected};
     use super::*;
     use crate::ExchangeName;
@@ -169,13 +177,15 @@ mod tests {
             DURABLE | EXCHANGE,
         ];
         let (room, all, once) = (KeepWhileRoom, KeepUntilConfirmed, PublishOnce);
+        let spare = PublishWithSpare;
         let table = [
             (Died(Rejected), [Drop, room, all, once, once]),
             (Died(Expired), [Drop, room, all, once, once]),
             (Died(MaxLength), [Drop, room, all, once, once]),
             (Died(DeliveryLimit), [Keep, Keep, all, Keep, once]),
-            (Flood, [Drop, once, all, once, once]),
-            (Untaken, [Drop, room, all, Drop, Drop]),
+            (Flood, [Drop, spare, all, once, once]),
+            (Departed(MaxLength), [once, spare, spare, once, once]),
+            (Departed(Rejected), [once, once, once, once, once]),
             (Pending(Expired), [room, room, all, room, room]),
             (Pending(DeliveryLimit), [Keep, Keep, all, Keep, Keep]),
             (SourceDeleted(Expired), [room, room, Keep, Drop, Drop]),
@@ -194,9 +204,10 @@ mod tests {
 
     #[test]
     fn a_stronger_setting_never_keeps_less() {
-        let mut causes = vec![Flood, Untaken, DueWithoutRoute, GivenUp, Diverged];
+        let mut causes = vec![Flood, DueWithoutRoute, GivenUp, Diverged];
         for reason in [Rejected, Expired, MaxLength, DeliveryLimit] {
-            causes.extend([Died(reason), Pending(reason), SourceDeleted(reason)]);
+            causes.extend([Died(reason), Departed(reason)]);
+            causes.extend([Pending(reason), SourceDeleted(reason)]);
         }
         for kind in [QueueKind::Classic, QueueKind::Quorum] {
             for (weak, more) in (0..16_u8).flat_map(|weak| (0..16).map(move |more| (weak, more))) {
@@ -213,8 +224,8 @@ mod tests {
         for is_full in [false, true] {
             assert!(KeepWhileRoom.gives_way(false, is_full));
             assert!(!KeepWhileRoom.gives_way(true, is_full));
-            assert!(PublishOnce.gives_way(false, is_full));
-            assert_eq!(PublishOnce.gives_way(true, is_full), is_full);
+            assert!(PublishWithSpare.gives_way(false, is_full));
+            assert_eq!(PublishWithSpare.gives_way(true, is_full), is_full);
             assert!(!Keep.gives_way(false, is_full));
         }
     }

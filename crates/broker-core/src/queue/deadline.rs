@@ -18,7 +18,7 @@ use super::ready::Head;
 use super::removal::RemovalReason;
 use super::table::{MessageTable, TablePosition};
 use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, DEAD_LETTERS_IN_FLIGHT_MAX, Pause, WORK_PER_CALL_MAX};
-use crate::dead_letter::DeathReason;
+use crate::dead_letter::{DeadLetterWay, DeathReason};
 use crate::settings::{ConsumerTimeoutAction, QueueKind};
 use crate::settlement::{ReturnCause, Settlement};
 use crate::time::{Millis, Timestamp};
@@ -501,10 +501,9 @@ impl<C: ContentHandle> QueueMachine<C> {
     }
 
     pub(super) fn dead_letters_in_flight_max(&self) -> usize {
-        if self.is_at_least_once() {
-            DEAD_LETTERS_IN_FLIGHT_MAX
-        } else {
-            AT_MOST_ONCE_IN_FLIGHT_MAX
+        match self.rules.strongest_way() {
+            DeadLetterWay::KeepUntilConfirmed => DEAD_LETTERS_IN_FLIGHT_MAX,
+            _ => AT_MOST_ONCE_IN_FLIGHT_MAX,
         }
     }
 

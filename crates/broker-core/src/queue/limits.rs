@@ -17,7 +17,7 @@ use super::machine::QueueMachine;
 use super::rules::OverflowAction;
 use super::table::TablePosition;
 use super::{AT_MOST_ONCE_IN_FLIGHT_MAX, WORK_PER_CALL_MAX};
-use crate::dead_letter::DeathReason;
+use crate::dead_letter::{DeadLetterWay, DeathReason};
 use crate::settings::QueueKind;
 use crate::time::{Millis, Timestamp};
 
@@ -255,7 +255,7 @@ impl<C: ContentHandle> QueueMachine<C> {
                 let (delayed, dead) = (self.amounts.delayed, self.amounts.dead);
                 let dead = match self.rules.overflow {
                     OverflowAction::DropHead => (0, 0),
-                    _ if !self.is_at_least_once()
+                    _ if self.rules.strongest_way() != DeadLetterWay::KeepUntilConfirmed
                         && dead.messages <= AT_MOST_ONCE_IN_FLIGHT_MAX as u64 =>
                     {
                         (0, 0)

@@ -145,16 +145,9 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.rules.kind
     }
 
-    /// Returns whether the queue retries a dead letter until every target has it.
-    pub fn is_at_least_once(&self) -> bool {
-        self.rules.way_of_death(DeathReason::Rejected) == DeadLetterWay::KeepUntilConfirmed
-    }
-
-    /// Returns the way of a pending dead letter that has died for this reason.
-    pub fn way_of_pending(&self, reason: DeathReason) -> DeadLetterWay {
-        self.rules
-            .dead_letters
-            .way(DeadLetterCause::Pending(reason))
+    /// Returns the way of a dead letter under the queue's present settings.
+    pub fn way_of(&self, cause: DeadLetterCause) -> DeadLetterWay {
+        self.rules.dead_letters.way(cause)
     }
 
     /// Returns the number and the size of the pending dead letters that have exceeded the delivery limit.
@@ -467,9 +460,11 @@ impl<C: ContentHandle> QueueMachine<C> {
             DeathReason::MaxLength if self.is_flooded() => DeadLetterCause::Flood,
             _ => DeadLetterCause::Died(reason),
         };
-        match self.rules.dead_letters.way(cause) {
+        match self.way_of(cause) {
             DeadLetterWay::Drop => self.remove_at(place, RemovalReason::of_death(reason), out),
-            DeadLetterWay::PublishOnce => self.dead_letter_in_order(place, reason, out),
+            DeadLetterWay::PublishOnce | DeadLetterWay::PublishWithSpare => {
+                self.dead_letter_in_order(place, reason, out)
+            }
             DeadLetterWay::KeepWhileRoom
             | DeadLetterWay::Keep
             | DeadLetterWay::KeepUntilConfirmed => self.keep_dead_letter(place, reason, out),

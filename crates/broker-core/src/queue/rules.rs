@@ -109,9 +109,14 @@ impl QueueRules {
         self.dead_letters.way(DeadLetterCause::Died(reason))
     }
 
+    /// Returns the way that keeps the most among those of the queue's deaths.
+    pub(super) fn strongest_way(&self) -> DeadLetterWay {
+        self.way_of_death(DeathReason::DeliveryLimit)
+    }
+
     /// Returns whether the queue can have pending dead letters.
     pub(super) fn may_keep_dead_letters(&self) -> bool {
-        self.way_of_death(DeathReason::DeliveryLimit).is_kept()
+        self.strongest_way().is_kept()
     }
 
     /// Returns the timeout in milliseconds for a consumer with this timeout of its own, or

@@ -54,12 +54,10 @@ use std::sync::Arc;
 
 use amqp::{Properties, Table};
 use broker_core::ExchangeName;
-use broker_core::dead_letter::{
-    self, DeadLetterCause, DeadLetterRules, DeadLetterWay, Death, DeathReason, inherited,
-};
+use broker_core::dead_letter::{self, DeadLetterWay, Death, inherited};
 use broker_core::queue::RemovalReason;
 use broker_core::router::{RouteRequest, RouteResult, carbon_copy_keys};
-use broker_core::settings::{DeliveryLimitCycles, QueueSettings};
+use broker_core::settings::DeliveryLimitCycles;
 
 use super::route::Route;
 use super::{Engine, delayed};
@@ -176,16 +174,6 @@ fn routed_attempt_of(job: &DeadLetterJob, has_fixed_key: bool) -> DeadLetterAtte
     attempt
 }
 
-/// Returns whether this dead letter is in no queue, because of a flood or of `reject-publish-dlx`, and is
-/// kept if no target takes it.
-fn is_kept_if_untaken(job: &DeadLetterJob, settings: &QueueSettings) -> bool {
-    job.way == DeadLetterWay::PublishOnce
-        && job.reason == DeathReason::MaxLength
-        && DeadLetterRules::of(settings)
-            .way(DeadLetterCause::Untaken)
-            .is_kept()
-}
-
 fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
     if job.loaded.is_none() && queue.has_other_copies() && job.way.is_kept() {
         return engine.hold_dead_letter(queue, attempt_of(job), DeadLetterFailure::Unreadable);
@@ -219,9 +207,6 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
         _ => DeathStrategy::AtMostOnce,
     };
     match job.way {
-        _ if is_kept_if_untaken(job, &settings) => {
-            engine.send_to_default_queue(queue, job, attempt, (strategy, if_dropped));
-        }
         DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
             queue.add_dead_letter_to_history(
                 &engine.context,
@@ -230,7 +215,7 @@ fn publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) {
             );
             queue.count_dead_letter(&engine.context, (job.reason, strategy), if_dropped);
         }
-        DeadLetterWay::KeepWhileRoom | DeadLetterWay::Keep => {
+        DeadLetterWay::PublishWithSpare | DeadLetterWay::KeepWhileRoom | DeadLetterWay::Keep => {
             engine.send_to_default_queue(queue, job, attempt, (strategy, if_dropped));
         }
         DeadLetterWay::KeepUntilConfirmed => engine.hold_dead_letter(queue, attempt, failure),
@@ -364,7 +349,7 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     let spare = job
         .loaded
         .as_ref()
-        .filter(|_| is_kept_if_untaken(job, &record.settings));
+        .filter(|_| job.way == DeadLetterWay::PublishWithSpare);
     let spare = spare.map(|loaded| SpareCopy {
         loaded: loaded.clone(),
         delivery_count: job.delivery_count,

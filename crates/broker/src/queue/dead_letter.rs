@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use broker_core::Timestamp;
-use broker_core::dead_letter::{DeadLetterWay, DeathReason};
+use broker_core::dead_letter::{DeadLetterCause, DeadLetterWay, DeathReason};
 use broker_core::metadata::QueueId;
 use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, Expiry, RemovalReason};
 use tokio::sync::Notify;
@@ -165,11 +165,11 @@ impl Queue {
         }
         context.dead_letters_in_flight.submit();
         deferred.has_dead_letters = true;
-        let way = if letter.kept {
-            state.machine.way_of_pending(letter.reason)
+        let way = state.machine.way_of(if letter.kept {
+            DeadLetterCause::Pending(letter.reason)
         } else {
-            DeadLetterWay::PublishOnce
-        };
+            DeadLetterCause::Departed(letter.reason)
+        });
         let letters = state.dead_letters.get_or_insert_default();
         let progress = letters
             .progress

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker_core::dead_letter::DeathReason;
+use broker_core::dead_letter::{DeadLetterCause, DeadLetterWay, DeathReason};
 use broker_core::metadata::QueueDeleteReason;
 use broker_core::queue::{ChannelId, Effect, EnqueueRefusal, EntryId, RemovalReason};
 use broker_core::settings::QueueKind;
@@ -145,7 +145,8 @@ impl Queue {
             } => {
                 context.observe(self.id, || QueueEvent::Died(id, reason));
                 // Any other death is recorded when its outcome is known.
-                if state.machine.is_at_least_once() {
+                let way = state.machine.way_of(DeadLetterCause::Pending(reason));
+                if way == DeadLetterWay::KeepUntilConfirmed {
                     let (strategy, outcome) =
                         (DeathStrategy::AtLeastOnce, RemovalReason::DeadLettered);
                     self.record_death(context, state, reason, strategy, outcome);

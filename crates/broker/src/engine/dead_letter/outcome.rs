@@ -2,8 +2,8 @@
 //!
 //! | Way | No target has it | Some have it | All have it |
 //! |---|---|---|---|
-//! | `PublishOnce` | dropped and counted; in a flood, the default dead-letter queue | done | done |
-//! | `KeepWhileRoom`, `Keep` | the default dead-letter queue | done | done |
+//! | `PublishOnce` | dropped and counted | done | done |
+//! | `PublishWithSpare`, `KeepWhileRoom`, `Keep` | the default dead-letter queue | done | done |
 //! | `KeepUntilConfirmed` | retried | retried for the others | done |
 
 use std::sync::Arc;
@@ -117,7 +117,7 @@ impl Engine {
                     source.resend_dead_letters(&self.context, &[attempt.entry], deferred)
                 });
             }
-            DeadLetterWay::PublishOnce if let Some(spare) = receipt.spare.clone() => {
+            DeadLetterWay::PublishWithSpare if let Some(spare) = receipt.spare.clone() => {
                 (progress.is_refused, progress.is_unreached) = (true, is_unreached);
                 let job = DeadLetterJob {
                     entry: attempt.entry,
@@ -132,7 +132,7 @@ impl Engine {
                 let outcome = (DeathStrategy::AtMostOnce, RemovalReason::DeadLetterRefused);
                 self.send_to_default_queue(source, &job, attempt, outcome);
             }
-            DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
+            DeadLetterWay::Drop | DeadLetterWay::PublishOnce | DeadLetterWay::PublishWithSpare => {
                 self.finish_dead_letter(source, attempt, removal, RemovalReason::DeadLetterRefused);
             }
         }
@@ -149,7 +149,7 @@ impl Engine {
         source.add_dead_letter_to_history(&self.context, removal, (attempt.reason, outcome));
         let strategy = attempt.fallback.unwrap_or(DeathStrategy::AtMostOnce);
         let death = match attempt.way {
-            DeadLetterWay::Drop | DeadLetterWay::PublishOnce => {
+            DeadLetterWay::Drop | DeadLetterWay::PublishOnce | DeadLetterWay::PublishWithSpare => {
                 return source.count_dead_letter(
                     &self.context,
                     (attempt.reason, strategy),
