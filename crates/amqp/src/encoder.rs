@@ -226,19 +226,6 @@ impl FrameEncoder {
         self.splice_content(out, channel, content, on_splice);
     }
 
-    /// Like [`FrameEncoder::publish`], but does not copy the body.
-    pub fn publish_spliced<S: AsRef<[u8]>>(
-        &self,
-        out: &mut Vec<u8>,
-        channel: u16,
-        publish: &BasicPublish<S>,
-        content: ContentByReference<'_>,
-        on_splice: impl FnMut(Splice),
-    ) {
-        publish.put(out, channel);
-        self.splice_content(out, channel, content, on_splice);
-    }
-
     // rabbitmq: a header frame is never split, even if it exceeds the negotiated size. An empty
     // body has no body frame.
     #[inline(always)]

@@ -101,7 +101,7 @@ pub use log_messages::{
 };
 #[cfg(debug_assertions)]
 pub use meter::SumMismatch;
-pub use meter::{Meter, Threshold};
+pub use meter::Meter;
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
 pub use short_window::{PublishVolume, SHORT_TURN_BYTES};

@@ -15,7 +15,7 @@ use rustc_hash::FxHashSet;
 use smallvec::SmallVec;
 
 pub use explain::{RouteStep, RouteVia};
-pub use request::{RouteRequest, bcc_keys, carbon_copy_keys, has_carbon_copies};
+pub use request::{RouteRequest, carbon_copy_keys, has_carbon_copies};
 
 pub use crate::message_view::{LazyMessage, MessageView, NoMessage};
 

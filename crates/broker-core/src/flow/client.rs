@@ -37,16 +37,6 @@ pub enum SignalMode {
 }
 
 impl SignalMode {
-    /// Parses `auto`, `always` or `never`.
-    pub fn parse(word: &str) -> Option<Self> {
-        match word {
-            "auto" => Some(SignalMode::Auto),
-            "always" => Some(SignalMode::Always),
-            "never" => Some(SignalMode::Never),
-            _ => None,
-        }
-    }
-
     fn resolve(self, known: bool) -> bool {
         match self {
             SignalMode::Auto => known,

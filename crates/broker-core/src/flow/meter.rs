@@ -23,17 +23,6 @@ use super::HIGH_WATER_DEFAULT_PERCENT;
 /// The limit value of a meter that has no limit of its own.
 const UNLIMITED: u64 = 0;
 
-/// How much of a meter's limit is used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Threshold {
-    /// Below the high-water mark.
-    Below,
-    /// At or above the high-water mark: no more messages are cached.
-    HighWater,
-    /// At or above the limit: publishers are held.
-    Full,
-}
-
 /// One meter in the tree. All sizes are in bytes.
 #[derive(Debug)]
 pub struct Meter {
@@ -162,7 +151,8 @@ impl Meter {
 
     /// Returns the high-water mark of this meter's own limit, in bytes.
     pub fn high_water(&self) -> Option<u64> {
-        self.limit().map(|limit| self.high_water_of(limit))
+        let percent = self.high_water_percent.load(Ordering::Relaxed);
+        Some((u128::from(self.limit()?) * u128::from(percent) / 100) as u64)
     }
 
     /// Adds bytes to this meter and all its ancestors.
@@ -213,41 +203,6 @@ impl Meter {
         }
     }
 
-    /// Returns the highest threshold that this meter or any ancestor has reached.
-    pub fn threshold(&self) -> Threshold {
-        let of = |meter: &Meter| meter.own_threshold();
-        self.path().map(of).max().unwrap_or(Threshold::Below)
-    }
-
-    /// Returns the threshold of this meter's own limit.
-    pub fn own_threshold(&self) -> Threshold {
-        let Some(limit) = self.limit() else {
-            return Threshold::Below;
-        };
-        let used = self.used();
-        if used >= limit {
-            Threshold::Full
-        } else if used >= self.high_water_of(limit) {
-            Threshold::HighWater
-        } else {
-            Threshold::Below
-        }
-    }
-
-    /// Returns the bytes that can be added before the nearest limit reaches its high-water mark, or
-    /// `u64::MAX` if there is no limit.
-    pub fn cache_headroom(&self) -> u64 {
-        let nearest = self.path().find_map(|meter| Some((meter, meter.limit()?)));
-        nearest.map_or(u64::MAX, |(meter, limit)| {
-            meter.high_water_of(limit).saturating_sub(meter.used())
-        })
-    }
-
-    fn high_water_of(&self, limit: u64) -> u64 {
-        let percent = self.high_water_percent.load(Ordering::Relaxed);
-        (u128::from(limit) * u128::from(percent) / 100) as u64
-    }
-
     fn path(&self) -> impl Iterator<Item = &Meter> {
         std::iter::successors(Some(self), |meter| meter.parent.as_deref())
     }
@@ -296,33 +251,12 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_checked_from_the_leaf_up() {
-        let main = Meter::root(1_000);
-        let vhost = main.child(0);
-        let queue = vhost.child(100);
-        queue.add(69);
-        assert_eq!(queue.threshold(), Threshold::Below);
-        assert_eq!(queue.cache_headroom(), 1);
-        queue.add(1);
-        assert_eq!(queue.threshold(), Threshold::HighWater);
-        queue.add(30);
-        assert_eq!(queue.threshold(), Threshold::Full);
-        assert_eq!(vhost.threshold(), Threshold::Below);
-        // A leaf without a limit is bounded by its ancestors.
-        let other = vhost.child(0);
-        assert_eq!(other.cache_headroom(), 600);
-        other.add(900);
-        assert_eq!(other.threshold(), Threshold::Full);
-        assert_eq!(other.own_threshold(), Threshold::Below);
-    }
-
-    #[test]
     fn usage_above_the_limit_is_shown_and_is_no_error() {
         let main = Meter::root(100);
         main.add(250);
         assert_eq!((main.used(), main.limit()), (250, Some(100)));
         main.set_limit(0);
-        assert_eq!(main.threshold(), Threshold::Below);
+        assert_eq!(main.limit(), None);
     }
 
     #[test]

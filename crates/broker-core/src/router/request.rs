@@ -72,14 +72,6 @@ pub fn has_carbon_copies(properties: Properties<'_>) -> bool {
     has_copies
 }
 
-/// Returns only the keys of the `BCC` header, which must stay hidden outside routing.
-///
-/// # Errors
-/// `InvalidCarbonCopy` if the header is not an array.
-pub fn bcc_keys(headers: &Table) -> Result<SmallVec<&[u8], 4>> {
-    keys_in(headers, BLIND_CARBON_COPY)
-}
-
 fn keys_in<'a>(headers: &'a Table, name: &str) -> Result<SmallVec<&'a [u8], 4>> {
     match headers.get(name) {
         None => Ok(SmallVec::new()),

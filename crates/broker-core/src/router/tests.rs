@@ -17,7 +17,6 @@ fn carbon_copies_are_the_strings_of_two_arrays() {
     table.insert("BCC", Value::Array(vec!["c".into()]));
     let keys: Vec<&[u8]> = carbon_copy_keys(&table).unwrap().into_vec();
     assert_eq!(keys, [&b"a"[..], b"b", b"c"]);
-    assert_eq!(bcc_keys(&table).unwrap().into_vec(), [&b"c"[..]]);
     assert!(carbon_copy_keys(&Table::new()).unwrap().is_empty());
 }
 

@@ -355,12 +355,8 @@ impl Broker {
         self.node().context().flow.alarms.any()
     }
 
-    /// Returns the memory use above which publishers are blocked, if there is a limit.
-    pub fn memory_watermark(&self) -> Option<u64> {
-        self.node().context().flow.alarms.memory_limit()
-    }
-
-    /// Like [`Broker::memory_watermark`], but an operator who lowers it to block publishers does not change it.
+    /// Returns the memory watermark, if there is one. An operator who lowers the watermark to block
+    /// publishers does not change this value.
     pub fn admission_watermark(&self) -> Option<u64> {
         self.node().context().flow.alarms.admission_limit()
     }
