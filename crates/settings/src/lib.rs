@@ -51,7 +51,9 @@ pub use policy_files::{
     Export, LinkCheck, PolicyFiles, PolicySet, check_policies, check_policy_sets,
     export_policy_file, load_policies, load_policy_sets, policy_paths, with_unit,
 };
-pub use rabbitmq_conf::{ConfLine, ConfOutcome, Finding, Protected, key_set_by_rabbitmq_conf};
+pub use rabbitmq_conf::{
+    BUILT_IN_PLUGINS, ConfLine, ConfOutcome, Finding, Protected, key_set_by_rabbitmq_conf,
+};
 pub use scalar::{
     AddressRange, ByteSize, ClientCertificates, CountLimit, DeadLetterStrategy, DelayedRetry,
     DeliveryLimitCounts, DeliveryLimitCycles, FlowSignalMode, HttpMethod, Listen, ListenerName,

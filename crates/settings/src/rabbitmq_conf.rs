@@ -41,6 +41,7 @@ use report::ConfReport;
 use rules::Rule;
 use translation::Translation;
 
+pub use erlang_terms::BUILT_IN_PLUGINS;
 pub use protection::Protected;
 pub use report::{ConfLine, ConfOutcome, Finding};
 

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::compatibility::{BUILT_IN_PLUGINS, RABBITMQ_VERSION};
+use settings::BUILT_IN_PLUGINS;
+
+use crate::compatibility::RABBITMQ_VERSION;
 use crate::failure::{EX_UNAVAILABLE, EX_USAGE, Failure, Result};
 use crate::terminal::print;
 

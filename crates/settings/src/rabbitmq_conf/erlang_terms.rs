@@ -15,8 +15,8 @@ use crate::load::{file_origin, read_text};
 
 const PREFETCH: &str = "default_consumer_prefetch";
 
-/// Plugins whose function is built in.
-const BUILT_IN: &[&str] = &[
+/// The plugins of RabbitMQ whose function is built in.
+pub const BUILT_IN_PLUGINS: [&str; 22] = [
     "rabbitmq_auth_backend_cache",
     "rabbitmq_auth_backend_http",
     "rabbitmq_auth_backend_ldap",
@@ -162,7 +162,7 @@ pub(super) fn report_unread(origin: &ConfigOrigin, what: &str, report: &mut Conf
 
 fn report_plugins(origin: &ConfigOrigin, text: &str, report: &mut ConfReport) {
     for plugin in atoms(text) {
-        if !BUILT_IN.contains(&plugin) {
+        if !BUILT_IN_PLUGINS.contains(&plugin) {
             let text = format!("the plugin {plugin} is not available and does not run");
             report.warn(origin, &text);
         }

@@ -10,8 +10,8 @@ use broker_core::setting_table::{self, Section};
 use fancy_regex::Regex;
 use management_api::SettingHints;
 use serde_json::Value;
+use settings::BUILT_IN_PLUGINS;
 
-use crate::compatibility::BUILT_IN_PLUGINS;
 use crate::failure::Result;
 use crate::output::count_of;
 use crate::untyped::{items, string};
