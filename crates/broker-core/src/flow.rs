@@ -99,9 +99,9 @@ pub use log_messages::{
     ChannelSubject, FlowEnforcedLine, FlowIgnoredLine, FlowRemovedLine, OverfullLine, QueueSubject,
     SendDelayedLine, UnderfullLine,
 };
+pub use meter::Meter;
 #[cfg(debug_assertions)]
 pub use meter::SumMismatch;
-pub use meter::Meter;
 pub use paging::unacked_resident_bytes;
 pub use policy::{ClientOverride, FlowPolicy, UserOverride};
 pub use short_window::{PublishVolume, SHORT_TURN_BYTES};

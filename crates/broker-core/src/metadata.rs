@@ -175,7 +175,6 @@ pub struct Metadata {
     /// The sequence number of the next binding.
     next_binding_sequence: u64,
     version: u64,
-    permission_version: u64,
     /// The settings of queues without arguments and policies, by queue type.
     default_settings: DefaultQueueSettings,
     /// `None` while the rules of release 0.1.0 apply.
@@ -245,12 +244,6 @@ impl Metadata {
     /// Returns a counter that increases with every change that produces an event.
     pub fn version(&self) -> u64 {
         self.version
-    }
-
-    /// Returns a counter that increases when a user or a permission changes, or a vhost is created
-    /// or deleted. Results of `check_access` may be cached until then.
-    pub fn permission_version(&self) -> u64 {
-        self.permission_version
     }
 
     /// Returns the cluster-wide defaults and limits.

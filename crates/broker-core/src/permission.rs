@@ -1,8 +1,7 @@
 //! Access control: the permissions that each operation requires, and whether a user has them.
 //!
-//! [`Metadata::check_access`] is the main entry point. Its result is valid until
-//! `Metadata::permission_version` changes, so a channel can cache it. Permissions are checked
-//! before existence, so a user without them gets the same refusal whether or not the object exists.
+//! [`Metadata::check_access`] is the main entry point. Permissions are checked before existence,
+//! so a user without them gets the same refusal whether or not the object exists.
 
 mod dead_letters;
 mod granted;

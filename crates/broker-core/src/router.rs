@@ -55,8 +55,8 @@ pub struct RouteResult {
     /// The delayed exchanges that hold the message, each with the delay in milliseconds. After the
     /// delay the message is routed again from that exchange, with its delay header negated.
     pub delays: SmallVec<(ExchangeName, u64), 1>,
-    /// Whether all messages with the same exchange and keys have this result, until
-    /// `Vhost::routing_version` changes.
+    /// Whether all messages with the same exchange and keys have this result, until the metadata
+    /// changes.
     pub cacheable: bool,
     /// `queues` as a set. It is filled only when there are many.
     seen: FxHashSet<QueueId>,

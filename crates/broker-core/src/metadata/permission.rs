@@ -88,7 +88,6 @@ impl Metadata {
             .record
             .replace(record)
             .is_none();
-        self.permission_version += 1;
         events.push(MetadataEvent::PermissionSet {
             user: user.clone(),
             vhost: vhost.clone(),
@@ -106,7 +105,6 @@ impl Metadata {
         let had = self.permissions_mut(user, vhost).record.take().is_some();
         self.drop_empty_permissions(user, vhost);
         if had {
-            self.permission_version += 1;
             events.push(MetadataEvent::PermissionCleared {
                 user: user.clone(),
                 vhost: vhost.clone(),
@@ -146,7 +144,6 @@ impl Metadata {
     ) {
         let topics = &mut self.permissions_mut(user, vhost).topics;
         let created = topics.insert(exchange.clone(), record).is_none();
-        self.permission_version += 1;
         events.push(MetadataEvent::TopicPermissionSet {
             user: user.clone(),
             vhost: vhost.clone(),
@@ -195,7 +192,6 @@ impl Metadata {
             .collect();
         topics.retain(|name, _| !gone.contains(name));
         self.drop_empty_permissions(user, vhost);
-        self.permission_version += u64::from(!gone.is_empty());
         events.extend(
             gone.into_iter()
                 .map(|exchange| MetadataEvent::TopicPermissionCleared {

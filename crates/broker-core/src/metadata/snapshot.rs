@@ -246,8 +246,6 @@ impl Metadata {
             let record = restored.parse_topic_permission(user, vhost, write, read)?;
             restored.set_topic_permission(user, vhost, exchange, record, &mut Vec::new());
         }
-        // Invalidates the permission checks that were cached for the metadata which this replaces.
-        restored.permission_version += restored.version;
         Ok(restored)
     }
 

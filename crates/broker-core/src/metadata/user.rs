@@ -63,7 +63,7 @@ impl Metadata {
         if created {
             self.hide_passwords_from(user);
         }
-        self.record_user_put(user, created, events);
+        record_user_put(user, created, events);
         Ok(())
     }
 
@@ -77,7 +77,7 @@ impl Metadata {
         let record = &mut self.user_mut(user)?.record;
         record.password_hash = password_hash.into();
         record.hashing_algorithm = hashing_algorithm.into();
-        self.record_user_put(user, false, events);
+        record_user_put(user, false, events);
         Ok(())
     }
 
@@ -88,16 +88,8 @@ impl Metadata {
         events: &mut Vec<MetadataEvent>,
     ) -> Result<()> {
         self.user_mut(user)?.record.tags = tags.to_vec();
-        self.record_user_put(user, false, events);
+        record_user_put(user, false, events);
         Ok(())
-    }
-
-    fn record_user_put(&mut self, user: &UserName, created: bool, events: &mut Vec<MetadataEvent>) {
-        self.permission_version += 1;
-        events.push(MetadataEvent::UserPut {
-            user: user.clone(),
-            created,
-        });
     }
 
     pub(super) fn delete_user(&mut self, user: &UserName, events: &mut Vec<MetadataEvent>) {
@@ -115,7 +107,13 @@ impl Metadata {
                 own.users.remove(user);
             }
         }
-        self.permission_version += 1;
         events.push(MetadataEvent::UserDeleted { user: user.clone() });
     }
+}
+
+fn record_user_put(user: &UserName, created: bool, events: &mut Vec<MetadataEvent>) {
+    events.push(MetadataEvent::UserPut {
+        user: user.clone(),
+        created,
+    });
 }

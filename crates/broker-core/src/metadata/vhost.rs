@@ -42,7 +42,6 @@ pub struct Vhost {
     queues: QueuesByName,
     /// The incoming bindings of each queue.
     queue_bindings: FxHashMap<QueueId, IncomingBindings>,
-    routing_version: u64,
     /// The estimated memory of its queues, exchanges and bindings.
     pub(super) objects: ObjectUsage,
     /// What the sum over all vhosts includes for this one.
@@ -66,7 +65,6 @@ impl Vhost {
             slots: FxHashMap::default(),
             queues: QueuesByName::default(),
             queue_bindings: FxHashMap::default(),
-            routing_version: 0,
             objects: ObjectUsage::default(),
             summed_size: Size::default(),
         }
@@ -116,12 +114,6 @@ impl Vhost {
     /// Returns the runtime parameters, ordered by component and name.
     pub fn parameters(&self) -> impl Iterator<Item = &Parameter> {
         self.parameters.values()
-    }
-
-    /// Returns a counter that increases whenever the route of any message may have changed. Cached
-    /// routes are valid until then.
-    pub fn routing_version(&self) -> u64 {
-        self.routing_version
     }
 
     /// Returns the exchange with this name. `""` is the default exchange.
@@ -212,7 +204,6 @@ impl Vhost {
     }
 
     pub(super) fn put_exchange(&mut self, record: Arc<ExchangeRecord>) {
-        self.routing_version += 1;
         let name = record.name.clone();
         self.objects
             .add(ObjectKind::Exchange, exchange_size(&record));
@@ -234,7 +225,6 @@ impl Vhost {
     /// Replaces the record of an exchange. Its type and arguments must not change.
     pub(super) fn update_exchange(&mut self, record: Arc<ExchangeRecord>) {
         if let Some(slot) = self.exchange_slot(record.name.as_str()) {
-            self.routing_version += 1;
             let size = sizes::additive_policies(&record.additive_policies);
             let earlier = std::mem::replace(&mut self.exchange_at_mut(slot).record, record);
             let earlier = sizes::additive_policies(&earlier.additive_policies);
@@ -246,7 +236,6 @@ impl Vhost {
     /// Removes an exchange and all its bindings. Returns both, with the outgoing bindings first.
     pub(super) fn remove_exchange(&mut self, name: &str) -> Option<(Exchange, Vec<Arc<Binding>>)> {
         let slot = self.exchange_slot(name)?;
-        self.routing_version += 1;
         let outgoing = self.exchange_at(slot).bindings();
         let incoming = std::mem::take(&mut self.exchange_at_mut(slot).incoming);
         let mut gone = Vec::with_capacity(outgoing.len() + incoming.len());
@@ -289,7 +278,6 @@ impl Vhost {
 
     pub(super) fn put_queue(&mut self, record: Arc<QueueRecord>) {
         self.objects.add(ObjectKind::Queue, queue_size(&record));
-        self.routing_version += 1;
         self.queues.put(record);
     }
 
@@ -329,7 +317,6 @@ impl Vhost {
         let Some(record) = self.queues.remove(name) else {
             return Vec::new();
         };
-        self.routing_version += 1;
         self.objects.remove(ObjectKind::Queue, queue_size(&record));
         let incoming = self.queue_bindings.remove(&record.id).unwrap_or_default();
         let mut gone = Vec::with_capacity(incoming.len());
@@ -359,7 +346,6 @@ impl Vhost {
         binding: Arc<Binding>,
         sequence: u64,
     ) {
-        self.routing_version += 1;
         let is_permanent = match &binding.destination {
             Destination::Queue(name) => self.queue(name.as_str()).is_some_and(|own| {
                 own.durable && !own.auto_delete && own.settings.expires_ms.is_none()
@@ -395,7 +381,6 @@ impl Vhost {
         target: BindingTarget,
         binding: &Arc<Binding>,
     ) {
-        self.routing_version += 1;
         if let Some(sequence) = self.remove_outgoing(source, target, binding) {
             self.shrink_incoming(target, |all| all.remove(sequence));
         }

@@ -78,7 +78,6 @@ impl Metadata {
         }
         self.vhosts
             .insert(vhost.clone(), Vhost::new(vhost.clone(), record.clone()));
-        self.permission_version += 1;
         events.push(MetadataEvent::VhostPut {
             vhost: vhost.clone(),
             created: true,
@@ -171,7 +170,6 @@ impl Metadata {
                 }
             }
         }
-        self.permission_version += 1;
         events.push(MetadataEvent::VhostDeleted {
             vhost: vhost.clone(),
         });

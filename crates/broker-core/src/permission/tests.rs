@@ -402,23 +402,6 @@ fn only_an_impersonator_may_set_another_user_id() {
 }
 
 #[test]
-fn permission_results_stay_valid_until_the_permission_version_changes() {
-    let mut stage = PermissionFixture::with(".*", ".*", ".*");
-    let before = stage.metadata.permission_version();
-    stage.apply(MetadataChange::DeleteExchange {
-        vhost: VHOST.into(),
-        exchange: "x".into(),
-        if_unused: false,
-    });
-    assert_eq!(stage.metadata.permission_version(), before);
-    stage.apply(MetadataChange::ClearPermission {
-        user: USER.into(),
-        vhost: VHOST.into(),
-    });
-    assert!(stage.metadata.permission_version() > before);
-}
-
-#[test]
 fn reading_the_default_dead_letters_needs_every_name_or_an_administrator() {
     let queue = crate::dead_letter::DEFAULT_DEAD_LETTER_QUEUE;
     let mut onward = Table::new();
