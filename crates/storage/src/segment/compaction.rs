@@ -7,7 +7,7 @@ use super::accounting::StoreAccounting;
 use super::reader::SegmentFile;
 use super::{RecoveredItem, SegmentStore};
 use crate::error::{IoContext, Result};
-use crate::location::{Location, StoreId};
+use crate::location::StoreId;
 
 /// The minimum allowance of a store, however many there are. Less is not worth a compaction.
 const DEAD_BYTES_ALLOWED_MIN: u64 = 256 << 10;
@@ -89,15 +89,10 @@ impl SegmentStore {
         let file = self.files.get(key).during("open", &path)?;
         let contents = SegmentFile::new(&self.files, key, file).contents()?;
         let entries = contents.map(|contents| contents.entries);
-        let items = entries.into_iter().flatten().map(|entry| RecoveredItem {
-            id: entry.id,
-            attributes: entry.attributes,
-            location: Location {
-                segment,
-                offset: entry.offset,
-                len: entry.len,
-            },
-        });
+        let items = entries
+            .into_iter()
+            .flatten()
+            .map(|entry| RecoveredItem::new(segment, entry));
         Ok(items.collect())
     }
 

@@ -13,7 +13,7 @@ use super::{
     verify_in_parallel,
 };
 use crate::error::{IoContext, Result};
-use crate::location::{Location, StoreId};
+use crate::location::StoreId;
 
 impl SegmentStore {
     /// Returns the items in the store's segments with their locations, oldest first. All count as
@@ -62,15 +62,10 @@ impl SegmentStore {
             .filter(|_| accounting.segment_count() == 1)?;
         accounting.set_loaded(segment, summary_of(&contents));
         writer.load((store, segment), &contents);
-        let items = contents.entries.iter().map(|entry| RecoveredItem {
-            id: entry.id,
-            attributes: entry.attributes,
-            location: Location {
-                segment,
-                offset: entry.offset,
-                len: entry.len,
-            },
-        });
+        let items = contents
+            .entries
+            .iter()
+            .map(|entry| RecoveredItem::new(segment, *entry));
         Some(items.collect())
     }
 

@@ -2,7 +2,7 @@
 
 use std::{io, vec};
 
-use super::format;
+use super::format::{self, FooterEntry};
 use super::open_files::{OpenFiles, SegmentKey};
 use super::reader::SegmentFile;
 use crate::error::{IoContext, Result};
@@ -17,6 +17,21 @@ pub struct RecoveredItem {
     pub attributes: u64,
     /// Where it can be read.
     pub location: Location,
+}
+
+impl RecoveredItem {
+    #[inline]
+    pub(super) fn new(segment: u32, entry: FooterEntry) -> Self {
+        Self {
+            id: entry.id,
+            attributes: entry.attributes,
+            location: Location {
+                segment,
+                offset: entry.offset,
+                len: entry.len,
+            },
+        }
+    }
 }
 
 /// The range of ids in a segment, so that a store can be loaded incrementally in id order.
@@ -131,15 +146,7 @@ impl<'a> RecoveredItems<'a> {
             let entry = format::decode_entry(&mut fields)?;
             self.read += format::ENTRY_BYTES as usize;
             if u64::from(entry.offset) < self.end {
-                return Some(RecoveredItem {
-                    id: entry.id,
-                    attributes: entry.attributes,
-                    location: Location {
-                        segment: self.segment,
-                        offset: entry.offset,
-                        len: entry.len,
-                    },
-                });
+                return Some(RecoveredItem::new(self.segment, entry));
             }
         }
     }
