@@ -55,7 +55,7 @@ use crate::close_reason::CloseReason;
 use crate::context::{ConnectionContext, SocketAddresses};
 use crate::control_events::{ControlEvent, ControlEvents};
 use crate::frame_handler::FrameHandler;
-use crate::handshake::{self, HandshakeResult};
+use crate::handshake::{self, HandshakeResult, Ready};
 use crate::heartbeat::{HeartbeatMonitor, PeerLiveness};
 use crate::linger::{self, CloseReply};
 use crate::low_water::LowWaterGuard;
@@ -114,15 +114,16 @@ pub(crate) async fn serve_connection<R, W>(
         }
         Err(error) => tracing::info!(%peer, reason = %error, "connection handshake failed"),
         Ok(opened) => {
-            let traits = &opened.capabilities;
+            let traits = &opened.ready.capabilities;
             tracing::info!(
-                %peer, user = %opened.user, vhost = %opened.vhost,
+                %peer, user = %opened.ready.user, vhost = %opened.ready.vhost,
                 product = traits.product.as_deref(), name = traits.name.as_deref(),
                 "connection opened",
             );
             if context.socket.strong_count() > 0 {
                 let is_encrypted = context.tls.is_some();
                 opened
+                    .ready
                     .outbox
                     .attach_socket(context.socket.clone(), is_encrypted);
             }
@@ -202,13 +203,16 @@ impl<R: AsyncRead + Unpin> OpenConnection<R> {
             reader,
             writer,
             mut input,
+            ready,
+        } = opened;
+        let Ready {
             session,
             outbox,
             tuned,
             capabilities: traits,
             external,
             ..
-        } = opened;
+        } = ready;
         // Free the handshake's read buffer: later traffic rarely needs it.
         input.release_memory();
         input.set_charge(session.buffer_charge());

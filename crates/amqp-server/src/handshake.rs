@@ -41,13 +41,7 @@ pub(crate) struct HandshakeResult<R, W> {
     pub(crate) reader: R,
     pub(crate) writer: W,
     pub(crate) input: ReadBuffer,
-    pub(crate) session: Session,
-    pub(crate) outbox: Arc<FrameOutbox>,
-    pub(crate) tuned: TuneParameters,
-    pub(crate) capabilities: ClientCapabilities,
-    pub(crate) external: Option<Box<ExternalLogin>>,
-    pub(crate) user: UserName,
-    pub(crate) vhost: VhostName,
+    pub(crate) ready: Ready,
 }
 
 /// Why a handshake failed.
@@ -123,7 +117,12 @@ where
         outcome = exchange => outcome.unwrap_or(Err(HandshakeError::TimedOut)),
     };
     match outcome {
-        Ok(ready) => Ok(ready.into_result(wire)),
+        Ok(ready) => Ok(HandshakeResult {
+            reader: wire.reader,
+            writer: wire.writer,
+            input: wire.input,
+            ready,
+        }),
         Err(error) => {
             let delay = context.options.refusal_delay;
             tokio::select! {
@@ -361,46 +360,14 @@ impl AwaitOpen {
 }
 
 /// The final state: the session is open.
-struct Ready {
-    session: Session,
-    outbox: Arc<FrameOutbox>,
-    tuned: TuneParameters,
-    capabilities: ClientCapabilities,
-    external: Option<Box<ExternalLogin>>,
-    user: UserName,
-    vhost: VhostName,
-}
-
-impl Ready {
-    fn into_result<R, W>(self, wire: HandshakeTransport<R, W>) -> HandshakeResult<R, W> {
-        let HandshakeTransport {
-            reader,
-            writer,
-            input,
-            ..
-        } = wire;
-        let Self {
-            session,
-            outbox,
-            tuned,
-            capabilities: traits,
-            external,
-            user,
-            vhost,
-        } = self;
-        HandshakeResult {
-            reader,
-            writer,
-            input,
-            session,
-            outbox,
-            tuned,
-            capabilities: traits,
-            external,
-            user,
-            vhost,
-        }
-    }
+pub(crate) struct Ready {
+    pub(crate) session: Session,
+    pub(crate) outbox: Arc<FrameOutbox>,
+    pub(crate) tuned: TuneParameters,
+    pub(crate) capabilities: ClientCapabilities,
+    pub(crate) external: Option<Box<ExternalLogin>>,
+    pub(crate) user: UserName,
+    pub(crate) vhost: VhostName,
 }
 
 fn refused(refusal: &Refusal, heartbeat_s: u16) -> HandshakeError {
