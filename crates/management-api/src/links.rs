@@ -193,10 +193,6 @@ impl FederationLink {
     pub const RUNNING: &str = "running";
     /// The `status` of a link that has failed and waits to try again.
     pub const ERROR: &str = "error";
-    /// The `type` of an exchange's link.
-    pub const EXCHANGE: &str = "exchange";
-    /// The `type` of a queue's link.
-    pub const QUEUE: &str = "queue";
 
     /// Returns the path that lists the links of one vhost, or of all.
     pub fn list_path(vhost: Option<&str>) -> String {
