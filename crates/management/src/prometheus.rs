@@ -266,10 +266,7 @@ async fn live() -> &'static str {
 /// The readiness probe. It succeeds when the broker serves clients and a rolling update may proceed
 /// to the next node.
 async fn ready(State(api): State<Api>) -> Response {
-    let serves = api
-        .listeners()
-        .iter()
-        .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"));
+    let serves = api.has_amqp_listener();
     let why = match api.broker().readiness() {
         Ok(()) if serves => return "ok\n".into_response(),
         Ok(()) => "no AMQP listener is open".to_owned(),

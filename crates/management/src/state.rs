@@ -219,6 +219,12 @@ impl Api {
         self.0.listeners.get().map_or(&[], Vec::as_slice)
     }
 
+    pub(crate) fn has_amqp_listener(&self) -> bool {
+        self.listeners()
+            .iter()
+            .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"))
+    }
+
     pub(crate) fn register_links(&self, links: Bridges) {
         if self.0.links.set(links).is_err() {
             tracing::warn!("links were registered twice; keeping the first registration");

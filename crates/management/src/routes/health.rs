@@ -176,10 +176,7 @@ async fn with_data(State(api): State<Api>) -> Response {
 }
 
 async fn ready(State(api): State<Api>) -> Response {
-    let serves = api
-        .listeners()
-        .iter()
-        .any(|open| matches!(open.protocol, "amqp" | "amqp/ssl"));
+    let serves = api.has_amqp_listener();
     let lets_in = *api.broker().watch_accepting().borrow();
     health_response(if api.broker().is_out_of_service() {
         Health::failed(OUT_OF_SERVICE)
