@@ -11,8 +11,6 @@ mod exchange;
 mod queue;
 mod transaction;
 
-use std::borrow::Cow;
-
 use amqp::protocol::AMQPClass;
 use amqp::protocol_types::ShortString;
 use amqp::{Frame, Method, OtherMethod};
@@ -155,32 +153,22 @@ fn access(on: &MethodContext<'_>, method: &amqp::protocol::access::AMQPMethod) -
     }
 }
 
-/// Removes line breaks from a name.
-// rabbitmq: CR and LF are removed from exchange and queue names
-fn strip_line_breaks(name: &str) -> Cow<'_, str> {
-    if !name.contains(['\r', '\n']) {
-        return Cow::Borrowed(name);
-    }
-    Cow::Owned(name.replace(['\r', '\n'], ""))
-}
-
 fn exchange_name(name: &ShortString) -> ExchangeName {
-    ExchangeName::new(strip_line_breaks(name.as_str()))
+    ExchangeName::sanitized(name.as_str())
 }
 
 fn queue_name(name: &ShortString) -> QueueName {
-    QueueName::new(strip_line_breaks(name.as_str()))
+    QueueName::sanitized(name.as_str())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
-
     use super::*;
 
     #[test]
     fn line_breaks_are_stripped_from_names() {
-        assert_eq!(strip_line_breaks("cr\r\nlf"), "crlf");
-        assert_matches!(strip_line_breaks("plain"), Cow::Borrowed("plain"));
+        assert_eq!(exchange_name(&"cr\r\nlf".into()).as_str(), "crlf");
+        assert_eq!(queue_name(&"cr\r\nlf".into()).as_str(), "crlf");
+        assert_eq!(queue_name(&"plain".into()).as_str(), "plain");
     }
 }
