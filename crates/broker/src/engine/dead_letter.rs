@@ -360,7 +360,6 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
         Some((meta, message)) if is_fresh(part) => (meta, message),
         _ => (&letter.meta, &message),
     });
-    engine.context.stats.counters.dead_lettered();
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Counts the node's messages by how they left their queues, for listings and metrics.
+//! Counts the node's messages by how they left their queues.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,7 +7,6 @@ use broker_core::queue::{RemovalCounts, RemovalReason};
 #[derive(Debug, Default)]
 pub(crate) struct MessageCounters {
     acked: AtomicU64,
-    dead_lettered: AtomicU64,
     settled_late: AtomicU64,
 }
 
@@ -16,18 +15,8 @@ pub(crate) struct MessageCounters {
 pub struct MessageCounts {
     /// Acknowledged by consumers.
     pub acked: u64,
-    /// Rejected or nacked without requeue, and not dead-lettered.
-    pub discarded: u64,
-    /// Expired, and not dead-lettered.
-    pub expired: u64,
-    /// Dropped at a length limit, and not dead-lettered.
-    pub dropped_at_max_length: u64,
     /// Dropped at the delivery limit, and not dead-lettered.
     pub dropped_at_delivery_limit: u64,
-    /// Removed by a purge.
-    pub purged: u64,
-    /// Sent to a dead-letter exchange.
-    pub dead_lettered: u64,
     /// Settled by a client after the queue had already requeued them, which has no effect.
     pub settled_late: u64,
 }
@@ -37,10 +26,6 @@ impl MessageCounters {
         if messages > 0 {
             self.acked.fetch_add(messages, Ordering::Relaxed);
         }
-    }
-
-    pub(crate) fn dead_lettered(&self) {
-        self.dead_lettered.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn settled_late(&self, deliveries: u64) {
@@ -53,12 +38,7 @@ impl MessageCounters {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         MessageCounts {
             acked: load(&self.acked),
-            discarded: removed.get(RemovalReason::Discarded),
-            expired: removed.get(RemovalReason::Expired),
-            dropped_at_max_length: removed.get(RemovalReason::MaxLength),
             dropped_at_delivery_limit: removed.get(RemovalReason::DeliveryLimit),
-            purged: removed.get(RemovalReason::Purged),
-            dead_lettered: load(&self.dead_lettered),
             settled_late: load(&self.settled_late),
         }
     }

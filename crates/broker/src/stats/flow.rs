@@ -20,8 +20,6 @@ pub struct FlowCounts {
     pub holds_for_disk: u64,
     /// `channel.flow` frames sent.
     pub flow_frames: u64,
-    /// How often a client ignored a request to pause or had a channel closed by flow control.
-    pub flow_ignored: u64,
     /// Messages rejected because they were parked for too long.
     pub timed_out: u64,
     /// Messages rejected because they could not be parked.
@@ -81,7 +79,6 @@ impl FlowCounters {
             holds_for_alarms: load(&self.holds[2]),
             holds_for_disk: load(&self.holds[3]),
             flow_frames: load(&self.flow_frames),
-            flow_ignored: self.ignored.lock().values().sum(),
             timed_out: load(&self.timed_out),
             not_parked: load(&self.not_parked),
             read_stops: load(&self.read_stops),
