@@ -124,7 +124,7 @@ impl FromStr for Summary {
 /// Runs the plan with this seed for its scheduler. Prints the first violation of each check that is
 /// not ignored, and then the summary. The threads of the nodes remain, so the process must exit afterwards.
 pub(crate) fn run(plan: Plan, seed: u64, ignored: &[Check], log: Option<Targets>) {
-    read_logs(&plan, log);
+    read_logs(log);
     let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| match scheduler::current_node() {
         0 => {
@@ -272,7 +272,7 @@ fn report(plan: &Plan, records: &[Record], violation: &Violation) {
 
 /// Looks for rare branches in the brokers' logs. With a filter, also prints them with the simulated
 /// time and the node.
-fn read_logs(plan: &Plan, filter: Option<Targets>) {
+fn read_logs(filter: Option<Targets>) {
     let time_and_node: fn(&mut Writer<'_>) -> fmt::Result = |out| {
         let (now, node) = (scheduler::now().as_secs_f64(), scheduler::current_node());
         write!(out, "{now:10.6} node {node}")
