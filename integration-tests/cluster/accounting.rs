@@ -135,7 +135,8 @@ fn a_blocked_worker_on_a_follower_uses_up_no_delivery_limit() {
         worker.connection().drop_socket();
         control.expect_ready("work", 2);
     }
-    control.requeue(&control.get_soon("work"));
+    let unblocked = cluster.channel(leader);
+    unblocked.requeue(&unblocked.get_soon("work"));
     let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
     expect_soon("the queue", &200, || cluster.http(leader).status(&path));
     let letter = control.get_soon(DEFAULT_QUEUE);
