@@ -28,6 +28,8 @@ class Queue:
     # Whether a timer moves messages into or out of it. A limit would race with that timer.
     is_timed: bool
     has_single_consumer: bool
+    # RabbitMQ 4.3 loops for ever if waiting retries exceed a limit with `drop-head`.
+    may_retry: bool
     declaration: Step = dataclasses.field(default_factory=dict)
 
 
@@ -49,9 +51,11 @@ class Choices:
         return {key: self.pick(*values)} if self.one_in(count) else {}
 
 
-def limits(choose: Choices) -> Table:
+def limits(choose: Choices, queue: Queue) -> Table:
     length = choose.pick(5, 1, 2, 0, 10, 100)
     limit: Table = choose.pick({"max-length": length}, {"max-length-bytes": 12 * length})
+    if queue.may_retry:
+        return limit | {"overflow": "reject-publish"}
     overflows = (*("reject-publish", "drop-head") * 2, "reject-publish", "reject-publish-dlx")
     return limit | choose.rarely(2, "overflow", *overflows)
 
@@ -61,11 +65,11 @@ def settings(choose: Choices, queue: Queue) -> Table:
     chosen: Table = {}
     if not queue.is_timed:
         if choose.one_in(2 if queue.name.endswith(".dead") else 4):
-            chosen |= limits(choose)
+            chosen |= limits(choose, queue)
         chosen |= choose.rarely(8, "message-ttl", LONG_MS, 0)
     if queue.kind == "quorum":
         chosen |= choose.rarely(2, "delivery-limit", 2, 1, 0, 4, 30, -1)
-        if choose.one_in(7):
+        if queue.may_retry and choose.pick(False, True, True):
             chosen["delayed-retry-type"] = choose.pick("all", "failed", "returned", "disabled")
             # A short delay would race with the next consumer's first deliveries.
             is_short = not queue.has_single_consumer and choose.pick(True, False)
@@ -74,7 +78,8 @@ def settings(choose: Choices, queue: Queue) -> Table:
 
 
 def declare(choose: Choices, name: str, is_timed: bool, given: Table) -> Queue:
-    queue = Queue(name, choose.pick("quorum", "classic"), is_timed, choose.one_in(6))
+    kind = choose.pick("quorum", "classic")
+    queue = Queue(name, kind, is_timed, choose.one_in(6), kind == "quorum" and choose.one_in(5))
     chosen = {"queue-type": queue.kind} | settings(choose, queue) | given
     if queue.has_single_consumer:
         chosen["single-active-consumer"] = True
@@ -195,7 +200,7 @@ class Steps:
         queue = self._queue()
         definition = settings(self.choose, queue)
         if not (definition or queue.is_timed or self.choose.one_in(3)):
-            definition = limits(self.choose)
+            definition = limits(self.choose, queue)
         return {"do": "policy", "queue": queue.name, "definition": definition}
 
     def change(self) -> Step:
