@@ -91,6 +91,8 @@ pub(crate) enum Excuse {
     RetriedHop,
     /// Such a copy, or an original whose copy has arrived, is counted like any other removal (`docs/guarantees.md`).
     DroppedCopy,
+    /// "If only some targets accept it", the others can miss a message that leaves its source (`docs/guarantees.md`).
+    MissedSibling,
     /// Waiting counts if a node "crashes or becomes unreachable" (`docs/reference/shovels.md`).
     CountInFault,
 

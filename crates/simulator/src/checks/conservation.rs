@@ -144,6 +144,9 @@ impl Message<'_> {
             && self
                 .find(Step::Acked, |own| own == Queue::Sibling)
                 .is_none()
+            && !self
+                .timeline
+                .excuses(Excuse::MissedSibling, self.may_have_left_its_source())
         {
             let text = "has reached the last stage, but not its sibling";
             violations.push(Violation::of_message(Check::Lost, accepted, text));
@@ -211,6 +214,18 @@ impl Message<'_> {
             && self
                 .timeline
                 .has_action(Action::Redeclare, self.last_hop_time())
+    }
+
+    /// Returns whether it was removed from an earlier stage, which can happen while one target has it
+    /// and the other does not yet.
+    fn may_have_left_its_source(&self) -> bool {
+        let last = self.pipeline.last().0;
+        self.copies()
+            .any(|source| last.follows(source.copy.queue.queue) && source.is_dropped())
+            || self.copies().any(|copy| has_given_way(&copy))
+            || self
+                .find(Step::Acked, Queue::is_default_dead_letter_queue)
+                .is_some()
     }
 
     /// A message reaches a consumer again after its ack only if something was restarted.
