@@ -346,12 +346,12 @@ pub(super) fn all() -> Vec<Script> {
             "home-damaged-before-conversion",
             &[&[
                 // Enough for the messages to move from the journal to segments.
-                Do(LEADER, Publish(400)),
-                Expect(Confirms(406)),
+                Do(LEADER, Publish(1_500)),
+                Expect(Confirms(1_506)),
                 Wait(Duration::from_secs(3)),
                 Begin(Fault::DamagedSegments(LEADER)),
                 Do(CLIENT, Publish(1)),
-                Expect(Confirms(407)),
+                Expect(Confirms(1_507)),
             ]],
         )
         .needing(Excuse::DamagedMessage),

@@ -18,7 +18,7 @@ const JOBS: usize = 10;
 /// More than one worker can hold beside a poison job.
 const NEIGHBOURS: usize = 60;
 /// More than the workers finish while a poison job uses up the default limit. Alone, it would be no suspect.
-const BACKLOG: usize = 600;
+const BACKLOG: usize = 1_200;
 const FAILOVER: [Instruction; 2] = [Begin(Kill(LEADER)), Expect(Failover)];
 const EMPTY: Instruction = Expect(Messages(OTHER, 0));
 

@@ -55,12 +55,15 @@ pub(super) fn all() -> Vec<Script> {
                 Do(LEADER, Publish(2)),
                 Expect(Messages(OTHER, 2)),
                 Begin(FullDisk(OTHER)),
+                // These get there before the alarm, and wait for space.
+                Do(LEADER, Publish(400)),
+                Wait(Duration::from_secs(1)),
                 Begin(Stop(OTHER)),
                 Wait(Duration::from_secs(20)),
                 End(Stop(OTHER)),
                 Wait(Duration::from_secs(3)),
                 End(FullDisk(OTHER)),
-                Expect(Messages(OTHER, 2)),
+                Expect(Messages(OTHER, 402)),
             ],
         )
         .needing(Excuse::NoSpace),
