@@ -1,6 +1,7 @@
 //! Queue length limits and overflow behaviour.
 
-use integration_tests::request::basic_nack;
+use integration_tests::request::{basic_nack, basic_reject};
+use integration_tests::wire::frame::{METHOD, frame};
 use integration_tests::{ConsumerSpec, Properties, Publication, QueueSpec, conformance};
 
 use super::{BOTH, queue_of};
@@ -241,6 +242,24 @@ fn a_full_classic_queue_drops_requeued_messages_although_a_consumer_waits() {
         channel.send(&basic_nack(0, true, true));
         assert_eq!(channel.expect_texts(2), ["d", "e"]);
         channel.expect_no_delivery();
+    });
+}
+
+#[test]
+fn rejects_that_arrive_together_overflow_a_classic_queue_one_by_one() {
+    conformance(|ctx| {
+        let (channel, queue) = queue_of(ctx, "classic", at_most(2));
+        channel.prefetch(3);
+        channel.consume(&ConsumerSpec::of(&queue));
+        channel.put_all(&queue, ["a", "b", "c"]);
+        assert_eq!(channel.expect_texts(3), ["a", "b", "c"]);
+        channel.put_all(&queue, ["d", "e"]);
+        let reject = |tag| frame(METHOD, channel.number(), &basic_reject(tag, true).encode());
+        channel
+            .connection()
+            .send_bytes(&[1, 2, 3].map(reject).concat());
+        assert_eq!(channel.expect_texts(3), ["d", "b", "c"]);
+        channel.expect_ready(&queue, 1);
     });
 }
 

@@ -83,6 +83,8 @@ pub struct Channel {
     transient: TransientBatch,
     /// This turn's settlements, in order.
     settles: Vec<(QueueId, EntryId, Settlement)>,
+    /// The positions in `settles` at which a further method begins to requeue.
+    requeue_starts: Vec<usize>,
     resolved: SettledTags<QueueId>,
     consumers: HashMap<ConsumerTag, (Arc<Queue>, ConsumerId, ObjectCharge)>,
     /// Whether the connection counts this channel as one that has a consumer.
@@ -135,6 +137,7 @@ impl Channel {
             turn_time: None,
             transient: TransientBatch::default(),
             settles: Vec::new(),
+            requeue_starts: Vec::new(),
             resolved: SettledTags::new(),
             consumers: HashMap::new(),
             is_consuming: false,
@@ -219,6 +222,7 @@ impl Channel {
         self.end_turn();
         self.transient = TransientBatch::default();
         self.settles = Vec::new();
+        self.requeue_starts = Vec::new();
         self.resolved = SettledTags::new();
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use broker_core::Refusal;
 use broker_core::channel::ChannelMode;
 use broker_core::queue::{DiscardCause, EntryId, ReturnCause, Settlement};
+use broker_core::settings::QueueKind;
 use smallvec::SmallVec;
 
 use super::{Channel, deferred_acks};
@@ -189,6 +190,9 @@ impl Channel {
     /// messages are back.
     fn buffer_settles(&mut self, how: Settlement) {
         let from = self.settles.len();
+        if matches!(how, Settlement::Requeue(_)) && from > 0 {
+            self.requeue_starts.push(from);
+        }
         let items = self.resolved.items().iter();
         self.settles
             .extend(items.map(|unsettled| (unsettled.queue, unsettled.entry, how)));
@@ -203,7 +207,9 @@ impl Channel {
             return;
         }
         let settles = std::mem::take(&mut self.settles);
+        let mut end = 0;
         for run in settles.chunk_by(|a, b| a.0 == b.0 && a.2 == b.2) {
+            end += run.len();
             // If the queue has been deleted, there is nothing to settle. That is not an error.
             let Some(queue) = self.node.context().queue(run[0].0) else {
                 continue;
@@ -221,14 +227,40 @@ impl Channel {
                 self.settled_groups.push(group);
             }
             let entries: SmallVec<_, 64> = run.iter().map(|(_, entry, _)| *entry).collect();
-            self.settle_run(&queue, &entries, run[0].2);
+            match run[0].2 {
+                how @ Settlement::Requeue(_) if queue.kind == QueueKind::Classic => {
+                    self.requeue_by_method(&queue, (&entries, end - run.len()), how)
+                }
+                how => self.settle_run(&queue, &entries, how),
+            }
         }
         self.settles = settles;
         self.settles.clear();
+        self.requeue_starts.clear();
         if self.node.context().is_clustered() {
             self.state.deliveries.lock().clear_settling();
         }
         self.node.engine.wake_channel_quotas(&self.state);
+    }
+
+    /// Passes on a run, which begins at this position of the turn's settlements, one method at a time.
+    /// Together they would overflow a length limit that none of them exceeds.
+    // rabbitmq: a classic queue drops and delivers after each requeue
+    fn requeue_by_method(
+        &mut self,
+        queue: &Arc<Queue>,
+        (entries, mut position): (&[EntryId], usize),
+        how: Settlement,
+    ) {
+        let starts = std::mem::take(&mut self.requeue_starts);
+        let is_same_method = |_: &EntryId, _: &EntryId| {
+            position += 1;
+            starts.binary_search(&position).is_err()
+        };
+        for of_method in entries.chunk_by(is_same_method) {
+            self.settle_run(queue, of_method, how);
+        }
+        self.requeue_starts = starts;
     }
 
     fn settle_run(&mut self, queue: &Arc<Queue>, entries: &[EntryId], how: Settlement) {
