@@ -29,6 +29,7 @@ Ends = list[tuple[str, Delivery]]
 class Action:
     """What the rules for differences need to know of an action."""
 
+    client: str
     kind: str
     details: str
     # The deliveries that it has ended, each with the answer, or with "close".
@@ -81,10 +82,10 @@ class Actions:
         def is_busy() -> bool:
             return any(client.unconfirmed for client in self.clients.values())
 
-        self.add_action(kind, text, [] if ends is None else ends)
+        self.add_action(name, kind, text, [] if ends is None else ends)
         await self.observer.settle(f"{name}: {kind} {text}".strip(), is_busy, is_complete)
 
-    def add_action(self, kind: str, text: str, ends: Ends) -> None:
+    def add_action(self, name: str, kind: str, text: str, ends: Ends) -> None:
         clients = self.clients.values()
         running = {client.consumer["tag"] for client in clients if client.consumer}
         held = [delivery for client in clients for delivery in client.held]
@@ -92,7 +93,7 @@ class Actions:
         former = collections.Counter(each.queue for each in held if each.consumer not in running)
         largest = max(client.largest_bytes for client in clients)
         queues = dict(self.observer.queues)
-        self.history.append(Action(kind, text, ends, self.topology, queues, former, largest))
+        self.history.append(Action(name, kind, text, ends, self.topology, queues, former, largest))
 
     async def request(self, name: str, method: Method, *fields: str) -> Method:
         reply = await (await self.client(name)).call(method)

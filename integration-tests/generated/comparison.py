@@ -86,7 +86,7 @@ async def replay(
     except DivergedError:
         pass
     except (BenchmarkError, OSError) as error:
-        application.act.add_action("error", "", [])
+        application.act.add_action("", "error", "", [])
         seen.append({"did": f"gave up: {error}"})
     difference = guide.difference(len(seen) - 1, seen[-1]) if seen else None
     rule = guide.explanation(difference) if difference else None

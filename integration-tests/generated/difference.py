@@ -69,6 +69,11 @@ class Difference:
         """Returns how many more messages RabbitMQ's queue has ready or has just delivered."""
         return passed(self.expected, queue) - passed(self.seen, queue)
 
+    def surplus_consumers(self, queue: str) -> int:
+        """Returns how many more consumers RabbitMQ's queue has."""
+        theirs, ours = (it.get("queues", {}).get(queue, [0, 0]) for it in (self.expected, self.seen))
+        return int(theirs[1] - ours[1])
+
     def returns(self, *ways: str) -> Iterator[tuple[Action, Delivery]]:
         """Yields the deliveries of quorum queues that have ended in one of these ways so far."""
         for action in self.actions:

@@ -176,6 +176,40 @@ def requeues_in_order(difference: Difference) -> bool:
     )
 
 
+def commits_in_order(difference: Difference) -> bool:
+    """In RabbitMQ, the requeues of a commit can overtake its publishes."""
+    publishes = (action.kind == "publish" and action.client == "tx" for action in difference.actions)
+    return (
+        difference.action.kind == "commit"
+        and any(publishes)
+        and any(
+            action is difference.action and difference.is_confined_to(delivery.queue)
+            for action, delivery in difference.returns("nack", "reject")
+        )
+    )
+
+
+def commits_to_a_deleted_queue(difference: Difference) -> bool:
+    existing = difference.action.queues.keys()
+    return (
+        difference.action.kind == "commit"
+        and difference.expected.get("tx closed") == ["connection 506"]
+        and any(not action.queues.keys() <= existing for action in difference.actions)
+    )
+
+
+def requeues_for_an_outranked_consumer(difference: Difference) -> bool:
+    """RabbitMQ overlooks the end of a channel whose single active consumer was stepping down."""
+    return any(
+        action is difference.action
+        and action.topology.settings(delivery.queue).get("single-active-consumer")
+        and difference.surplus(delivery.queue) <= 0
+        and difference.surplus_consumers(delivery.queue) > 0
+        and difference.is_confined_to(delivery.queue)
+        for action, delivery in difference.returns("close")
+    ) and any(each.kind == "consume" and "priority=" in each.details for each in difference.actions)
+
+
 def refuses_a_dead_letter(difference: Difference) -> bool:
     return any(
         "." in queue
@@ -203,5 +237,8 @@ RULES = [
     Rule("count-afresh", "The delivery limit of a dead letter's next queue", counts_afresh),
     Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
+    Rule("commit-order", "The order of a commit's publishes", commits_in_order),
+    Rule("commit-after-deletion", "A commit after the queue", commits_to_a_deleted_queue),
+    Rule("outranked-consumer", "A single active consumer", requeues_for_an_outranked_consumer),
     Rule("dead-letter-for-full-queue", None, refuses_a_dead_letter),
 ]
