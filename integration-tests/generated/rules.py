@@ -5,6 +5,7 @@ That ends the program, because the brokers are in different states from there on
 """
 
 import dataclasses
+from collections import Counter
 from collections.abc import Callable, Iterator
 
 from actions import Action
@@ -14,6 +15,7 @@ from observer import Round
 
 HISTORY_HEADERS = frozenset(("x-death-consumer", "x-death-client", "x-death-attempts"))
 ACQUIRED = "x-acquired-count"
+LAST_REASON = "x-last-death-reason"
 DEFAULT_DELIVERY_LIMIT = 20
 
 
@@ -176,6 +178,33 @@ def requeues_in_order(difference: Difference) -> bool:
     )
 
 
+def retries_in_order(difference: Difference) -> bool:
+    """RabbitMQ sorts the retries that are due together by their age."""
+    retries = Counter(
+        (id(action), delivery.queue)
+        for action, delivery in difference.returns("nack", "reject", "recover", "close")
+        if action.topology.has_short_retries(delivery.queue)
+    )
+    return any(
+        count > 1 and difference.is_confined_to(queue) and difference.surplus(queue) == 0
+        for (_, queue), count in retries.items()
+    ) and all(
+        theirs.get("message") != ours.get("message")
+        for theirs, ours in difference.unequal_deliveries()
+    )
+
+
+def expires_before_the_limit(difference: Difference) -> bool:
+    """RabbitMQ applies a quorum queue's length limit to requeued messages before their TTL."""
+    pairs = difference.unequal_deliveries()
+    return len(pairs) == len(difference.keys()) and all(
+        theirs.get("message") == ours.get("message")
+        and (theirs.get(LAST_REASON), ours.get(LAST_REASON)) == ("maxlen", "expired")
+        and difference.topology.is_quorum(theirs["x-death"][0]["queue"])
+        for theirs, ours in pairs
+    )
+
+
 def commits_in_order(difference: Difference) -> bool:
     """In RabbitMQ, the requeues of a commit can overtake its publishes."""
     publishes = (action.kind == "publish" and action.client == "tx" for action in difference.actions)
@@ -237,6 +266,8 @@ RULES = [
     Rule("count-afresh", "The delivery limit of a dead letter's next queue", counts_afresh),
     Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
+    Rule("retry-order", "The order of delayed retries", retries_in_order),
+    Rule("death-reason", "The reason of a dead letter", expires_before_the_limit),
     Rule("commit-order", "The order of a commit's publishes", commits_in_order),
     Rule("commit-after-deletion", "A commit after the queue", commits_to_a_deleted_queue),
     Rule("outranked-consumer", "A single active consumer", requeues_for_an_outranked_consumer),
