@@ -21,6 +21,9 @@ pub(crate) enum Excuse {
     HeldAtSwitch,
     /// "A crash or a failover publishes pending dead letters again" (`docs/reference/quorum-queues.md`).
     DeadLetterInFailover,
+    /// Deleting a queue saves its pending dead letters, also those that are on their way
+    /// (`crates/broker-core/queue-rules.md`).
+    DeadLetterAtDeletion,
     /// Messages on their way to a classic queue whose node fails "are sent again" (`crates/broker-core/queue-rules.md`).
     ResentPublish,
     /// A rollback turns messages into dead letters, and "some may be duplicates" (`docs/reference/recovery.md`).

@@ -84,6 +84,7 @@ fn excuses_second_copy(timeline: &Timeline, publish: &Entry, delivery: &Entry) -
         || timeline.has_failover(queue, time.clone())
         || timeline.may_lack_majority(time);
     let is_kept = queue.is_default_dead_letter_queue();
+    let is_deleted = source.source().is_some() && timeline.queues.has_deletion(source, delivery.at);
     // `plain` judges whether a message may be sent again.
     timeline.excuses(Excuse::ResentPublish, timeline.is_resent(message))
         || timeline.excuses(
@@ -94,6 +95,7 @@ fn excuses_second_copy(timeline: &Timeline, publish: &Entry, delivery: &Entry) -
             Excuse::DeadLetterInFailover,
             queue.is_dead_letter_target() && has_failover,
         )
+        || timeline.excuses(Excuse::DeadLetterAtDeletion, is_kept && is_deleted)
 }
 
 /// Judges a delivery by the earlier ones of its message.
