@@ -7,7 +7,7 @@ use super::Instruction::{self, Begin, Do, End, Expect, Wait};
 use super::Script;
 use crate::excuse::Excuse;
 use crate::history::{Request, Step};
-use crate::plan::Fault::{FullDisk, SmallDisk, Stop};
+use crate::plan::Fault::{FullDisk, Kill, SmallDisk};
 use crate::plan::operations::Act::{Consume, Publish, PublishLarge, Send, Settle};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::queues::Queue::Work;
@@ -47,23 +47,38 @@ pub(super) fn all() -> Vec<Script> {
                 ack(),
             ],
         ),
-        // A stop does not wait for space, and the node starts again once it has some.
+        // A start needs space for what it recovers, and succeeds once it has some.
         Script::new(
-            "restart-on-full-disk",
+            "start-on-full-disk",
             Work,
             &[
-                Do(LEADER, Publish(2)),
-                Expect(Messages(OTHER, 2)),
-                Begin(FullDisk(OTHER)),
-                // These get there before the alarm, and wait for space.
                 Do(LEADER, Publish(400)),
+                Expect(Messages(OTHER, 400)),
+                Begin(Kill(OTHER)),
+                Begin(FullDisk(OTHER)),
                 Wait(Duration::from_secs(1)),
-                Begin(Stop(OTHER)),
-                Wait(Duration::from_secs(20)),
-                End(Stop(OTHER)),
-                Wait(Duration::from_secs(3)),
+                End(Kill(OTHER)),
+                Wait(Duration::from_secs(5)),
                 End(FullDisk(OTHER)),
-                Expect(Messages(OTHER, 402)),
+                Expect(Messages(OTHER, 400)),
+            ],
+        )
+        .needing(Excuse::NoSpace),
+        // A start needs space for what it recovers, and succeeds once it has some.
+        Script::new(
+            "start-on-full-disk-b",
+            Work,
+            &[
+                Do(LEADER, Publish(400)),
+                Wait(Duration::from_millis(20)),
+                Begin(FullDisk(OTHER)),
+                Wait(Duration::from_secs(1)),
+                Begin(Kill(OTHER)),
+                Wait(Duration::from_secs(1)),
+                End(Kill(OTHER)),
+                Wait(Duration::from_secs(5)),
+                End(FullDisk(OTHER)),
+                Expect(Messages(OTHER, 400)),
             ],
         )
         .needing(Excuse::NoSpace),
