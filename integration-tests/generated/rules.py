@@ -205,6 +205,16 @@ def expires_before_the_limit(difference: Difference) -> bool:
     )
 
 
+def expires_in_each_priority(difference: Difference) -> bool:
+    """RabbitMQ looks only at the first message of the highest priority."""
+    return any("expiration=0" in action.details for action in difference.actions) and any(
+        "max-priority" in difference.topology.settings(queue)
+        and difference.surplus(queue) > 0
+        and difference.is_confined_to(queue)
+        for queue in difference.queues()
+    )
+
+
 def commits_in_order(difference: Difference) -> bool:
     """In RabbitMQ, the requeues of a commit can overtake its publishes."""
     publishes = (action.kind == "publish" and action.client == "tx" for action in difference.actions)
@@ -268,6 +278,7 @@ RULES = [
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
     Rule("retry-order", "The order of delayed retries", retries_in_order),
     Rule("death-reason", "The reason of a dead letter", expires_before_the_limit),
+    Rule("expiry-by-priority", "An expired message behind", expires_in_each_priority),
     Rule("commit-order", "The order of a commit's publishes", commits_in_order),
     Rule("commit-after-deletion", "A commit after the queue", commits_to_a_deleted_queue),
     Rule("outranked-consumer", "A single active consumer", requeues_for_an_outranked_consumer),
