@@ -8,7 +8,7 @@ import dataclasses
 from collections import Counter
 from collections.abc import Callable, Iterator
 
-from actions import Action
+from actions import REQUEUES, Action
 from client import Delivery
 from difference import Difference
 from observer import Round
@@ -216,14 +216,15 @@ def expires_in_each_priority(difference: Difference) -> bool:
 
 
 def commits_in_order(difference: Difference) -> bool:
-    """In RabbitMQ, the requeues of a commit can overtake its publishes."""
-    publishes = (action.kind == "publish" and action.client == "tx" for action in difference.actions)
+    """In RabbitMQ, the answers of a commit can overtake its publishes."""
+    is_published = any(it.kind == "publish" and it.client == "tx" for it in difference.actions)
     return (
         difference.action.kind == "commit"
-        and any(publishes)
+        and is_published
         and any(
-            action is difference.action and difference.is_confined_to(delivery.queue)
-            for action, delivery in difference.returns("nack", "reject")
+            (way in REQUEUES or difference.topology.has_length_limit(delivery.queue))
+            and difference.is_confined_to(delivery.queue)
+            for way, delivery in difference.action.ends
         )
     )
 
