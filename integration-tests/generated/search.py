@@ -75,4 +75,12 @@ def shrink(seed: int, fails: Callable[[Program], bool], seconds: float) -> Progr
         try_seed(test, seed)
     with contextlib.suppress(FoundError, OutOfTime):
         test()
-    return simplest
+    return without_needless_steps(simplest, fails)
+
+
+def without_needless_steps(program: Program, fails: Callable[[Program], bool]) -> Program:
+    """Hypothesis often has no time for this, because it runs a program for each simpler value."""
+    for at in reversed(range(len(program))):
+        if fails(shorter := program[:at] + program[at + 1 :]):
+            program = shorter
+    return program
