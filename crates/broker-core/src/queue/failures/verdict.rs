@@ -180,7 +180,7 @@ mod tests {
     fn blame_matters_only_beyond_a_limit_above_zero() {
         use Blame::*;
         let outcomes = |rules: QueueRules, requeues| {
-            [Alone, BehindOlder, Together, Spared].map(|blame| {
+            [Sole, BehindOlder, Shared, Other].map(|blame| {
                 let case = lone(Reject, requeues);
                 judge(&rules, &Circumstances { blame, ..case }).1
             })
