@@ -98,6 +98,8 @@ pub(crate) enum Excuse {
     MissedSibling,
     /// Waiting counts if a node "crashes or becomes unreachable" (`docs/reference/shovels.md`).
     CountInFault,
+    /// "A pause, an edit, a move and a restart of the node can each cost one more delivery" (`docs/reference/shovels.md`).
+    InterruptedLink,
 
     // Nodes that lose data.
     /// After a restore, a node's "classic queues are as they were in the copy" (`docs/reference/recovery.md`).

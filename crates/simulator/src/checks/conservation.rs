@@ -61,7 +61,7 @@ pub(super) fn check(
             fates.push(message.check_fate(violations));
         }
     }
-    wait_counts::check_link_stops(timeline, violations);
+    wait_counts::check_link_stops(timeline, pipeline, violations);
     if is_drained {
         check_counts(timeline, pipeline, &fates, violations);
     }

@@ -15,7 +15,7 @@ pub(super) fn is_stage_touched(timeline: &Timeline, queue: Queue, time: Range<Du
 }
 
 /// Returns whether the stage was touched in this time, or its link was disturbed or has started again.
-fn may_interrupt_hop(timeline: &Timeline, queue: Queue, time: Range<Duration>) -> bool {
+pub(super) fn may_interrupt_hop(timeline: &Timeline, queue: Queue, time: Range<Duration>) -> bool {
     is_stage_touched(timeline, queue, time.clone())
         || timeline.has_disturbed_link(queue, time.clone())
         || timeline.has_link_restart(queue, time)

@@ -5,11 +5,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Violation;
-use super::restarts::{is_stage_touched, may_repeat};
+use super::restarts::{is_stage_touched, may_interrupt_hop, may_repeat};
 use super::timeline::{Entry, Timeline};
 use crate::excuse::Excuse;
 use crate::history::{Check, Step};
-use crate::pipeline::{Hop, Pipeline, Site, Stage, StageKind};
+use crate::pipeline::{Action, Hop, Pipeline, Site, Stage, StageKind};
 use crate::queues::Queue;
 
 /// Judges the entries of one message.
@@ -39,12 +39,53 @@ pub(super) fn check(
 }
 
 /// A link that only waits gives its source no reason to count, so it never gets near the limit.
-pub(super) fn check_link_stops(timeline: &Timeline, violations: &mut Vec<Violation>) {
-    for (source, &at) in &timeline.link_stops {
-        let name = source.name();
-        let text = format!("a link has got near the delivery limit of {name} by waiting");
-        violations.push(Violation::of_run(Check::WaitCount, at, text));
+pub(super) fn check_link_stops(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    violations: &mut Vec<Violation>,
+) {
+    for (&source, &at) in &timeline.link_stops {
+        if !may_near_limit(
+            timeline,
+            pipeline,
+            source,
+            oldest_publish(timeline, pipeline, at)..at,
+        ) {
+            let name = source.name();
+            let text = format!("a link has got near the delivery limit of {name} by waiting");
+            violations.push(Violation::of_run(Check::WaitCount, at, text));
+        }
     }
+}
+
+/// Returns when the oldest message was published that has not arrived at this time.
+fn oldest_publish(timeline: &Timeline, pipeline: &Pipeline, at: Duration) -> Duration {
+    let has_arrived =
+        |own: &Entry| own.queue == pipeline.last().0 && own.step == Step::Acked && own.at < at;
+    let messages = timeline.in_pipeline.values();
+    let waiting = messages.filter(|entries| !entries.iter().any(has_arrived));
+    waiting.map(|entries| entries[0].at).fold(at, Duration::min)
+}
+
+/// Returns whether the manual allows that the link from this stage has returned messages in this time.
+/// The quotations are from `docs/reference/shovels.md`.
+fn may_near_limit(
+    timeline: &Timeline,
+    pipeline: &Pipeline,
+    source: Queue,
+    time: Range<Duration>,
+) -> bool {
+    let (Some(stage), Some(_)) = (pipeline.stage(source), pipeline.after(source)) else {
+        return false;
+    };
+    // "A pause, an edit, a move and a restart of the node can each cost one more delivery." A link that
+    // is held back does not run after these, so its start is not recorded.
+    let mut actions = [Action::PauseLink, Action::EditLink, Action::EditLinkOften].into_iter();
+    let is_interrupted = actions.any(|action| timeline.has_action(action, time.clone()))
+        // "It is restarted, loses its source or reaches the consumer timeout".
+        || may_interrupt_hop(timeline, source, time)
+        || stage.has_link_timeout();
+    timeline.excuses(Excuse::InterruptedLink, is_interrupted)
 }
 
 /// The way of one message from a stage to the next.

@@ -195,10 +195,24 @@ fn a_fault_explains_a_second_copy_only_where_a_queue_or_its_delayed_exchange_the
 }
 
 #[test]
-fn a_link_does_not_get_near_a_delivery_limit() {
-    let stopped = arrived().then(Event::LinkStopped(Queue::Stage(0)));
-    let plain = pipeline(Hop::Shovel, &[]);
-    assert_eq!(violated(&plain, &stopped), [Check::WaitCount]);
+fn a_link_gets_near_a_delivery_limit_only_by_a_recent_fault_of_its_own() {
+    let source = Queue::Stage(0);
+    let mut refusing = pipeline(Hop::Shovel, &[]);
+    refusing.stages[1].settings.push(Setting::RejectPublish);
+    let runs = |source, node| Event::LinkRuns { source, node };
+    let waiting = || accepted().then(runs(source, 4)).then(runs(LAST, 5));
+    let stops = |history: History| {
+        let stopped = history.then(Event::LinkStopped(source)).in_queue(LAST);
+        violated(&refusing, &stopped.steps(2, 1, &[FIRST, Acked]))
+    };
+    assert_eq!(stops(waiting()), [Check::WaitCount]);
+    assert_eq!(stops(waiting().fault(4)), []);
+    assert_eq!(stops(waiting().then(runs(source, 4))), []);
+    assert_eq!(stops(waiting().fault(5)), [Check::WaitCount]);
+    assert_eq!(stops(waiting().then(runs(LAST, 5))), [Check::WaitCount]);
+    let earlier = History::of(source).then(runs(source, 4)).fault(4);
+    let recovered = earlier.then(Event::Recovered).wait(2_000);
+    assert_eq!(stops(recovered.confirmed(1)), [Check::WaitCount]);
 }
 
 #[test]
