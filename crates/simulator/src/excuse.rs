@@ -58,6 +58,8 @@ pub(crate) enum Excuse {
     UnknownHolder,
     /// A purge removes its messages only once it is committed (`crates/broker/replication-design.md`).
     PurgeInProgress,
+    /// A group also continues "after 5 s without a commit" (`docs/reference/work-queues.md`).
+    StalledGroup,
     /// A message with an automatic ack and a direct reply are lost with their client (`docs/guarantees.md`).
     EndedReceiver,
     /// A consumer ends with its classic queue's node, and when the cluster gives up on its own

@@ -10,6 +10,7 @@ use super::Violation;
 use super::conservation::CLOCK_RESOLUTION;
 use super::failures::is_dead;
 use super::timeline::{Entry, MessageCopy, Timeline};
+use crate::excuse::Excuse;
 use crate::history::{Check, Step};
 use crate::queues::{
     DELIVERY_BURST, DELIVERY_RATE, GROUP_COUNT, MAX_UNACKED, Order, Queue, scheduled_delay,
@@ -17,6 +18,8 @@ use crate::queues::{
 
 /// What the delivery rate allows for late timers.
 const RATE_TOLERANCE: Duration = Duration::from_millis(5);
+/// How long a fault must have lasted for 5 s to pass without a commit. The last commit precedes it.
+const STALLED_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) fn check(timeline: &Timeline, violations: &mut Vec<Violation>) {
     check_scheduled(timeline, violations);
@@ -103,18 +106,33 @@ fn check_no_return(
     check: Check,
     violations: &mut Vec<Violation>,
 ) {
-    // For each key, the newest message that was sent.
+    // For each key, the newest message that was sent, and the newest that was sent while commits came in time.
     let mut newest: BTreeMap<u64, &MessageCopy> = BTreeMap::new();
+    let mut committed = newest.clone();
     for (at, copy) in sent_by_leaders(timeline, queue) {
         let key = copy.message % GROUP_COUNT;
         let is_newer = |other: &&&MessageCopy| other.arrived > copy.arrived;
-        if let Some(newer) = newest.get(&key).filter(is_newer) {
+        if let Some(newer) = committed.get(&key).filter(is_newer) {
             let text = format!("was sent after the newer m{} with its key", newer.message);
             violations.push(Violation::of_copy(check, at, copy, &text));
             continue;
         }
+        if newest.get(&key).filter(is_newer).is_some() {
+            timeline.count(Excuse::StalledGroup);
+        }
         newest.insert(key, copy);
+        if queue.replaces_messages() || awaits_commits(timeline, queue, at) {
+            committed.insert(key, copy);
+        }
     }
+}
+
+/// "In a cluster", a group "continues when its consumer's ack is committed, or after 5 s without a
+/// commit" (`docs/reference/work-queues.md`). Returns whether only the first can apply at this time.
+fn awaits_commits(timeline: &Timeline, queue: Queue, at: Duration) -> bool {
+    let since = at.saturating_sub(STALLED_AFTER);
+    let may_be_stalled = timeline.faults_during(since..since) > 0;
+    !(timeline.is_standalone(queue) || may_be_stalled)
 }
 
 /// Counts the messages of each of `groups` groups that clients hold, unless a close or a fault may

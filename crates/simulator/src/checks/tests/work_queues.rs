@@ -3,9 +3,9 @@
 use broker_core::queue::RemovalReason::{self, Refused, Replaced};
 
 use super::{FIRST, History, judge};
-use crate::history::Check;
 use crate::history::CopyStep::{Arrived, Dispatched};
 use crate::history::Step::{Acked, Discarded, Discarding, Requeued};
+use crate::history::{Check, Event, Place};
 use crate::queues::{GROUP_COUNT, LENGTH_LIMIT, MAX_UNACKED, Queue};
 
 fn consumed(history: History, message: u64) -> History {
@@ -58,11 +58,14 @@ fn a_refusal_needs_a_full_group() {
 }
 
 #[test]
-fn a_group_repeats_only_its_last_message() {
+fn a_replicated_group_repeats_only_its_last_message() {
     let acked = || consumed(History::of(Queue::Grouped).stored(1).stored(4), 1);
     let repeated = |history: History, id| history.delivered(4).fault(1).copy_step(id, Dispatched);
     repeated(acked().led_by(1), 4).violates(&[]);
     repeated(acked().led_by(1), 1).violates(&[Check::GroupRepeat]);
+    repeated(acked().led_by(1).fault(1).wait(5_000), 1).violates(&[]);
+    let standalone = Event::Placed(Queue::Grouped, Place::Node(1));
+    repeated(acked().then(standalone), 1).violates(&[]);
 }
 
 #[test]

@@ -48,6 +48,13 @@ impl Timeline {
             .any(|own| own.leader == node)
     }
 
+    /// Returns whether a quorum queue is on a standalone node.
+    pub(in crate::checks) fn is_standalone(&self, queue: Queue) -> bool {
+        let always = Duration::ZERO..NEVER;
+        let mut places = self.places_of(queue, &always);
+        places.any(|place| matches!(place, Place::Node(_)))
+    }
+
     /// Returns the nodes that have led the queue in this time.
     fn leaders_of(&self, queue: Queue, time: &Range<Duration>) -> Vec<u64> {
         let mut leaders = Vec::new();
