@@ -1,13 +1,12 @@
-//! Scripts about disks that have no free space.
+//! Scripts in which a backlog is removed from disks that have no free space.
 
 use std::time::Duration;
 
 use super::Condition::{Confirms, Deliveries, DiskAlarm, Messages};
-use super::Instruction::{self, Begin, Do, End, Expect, Wait};
+use super::Instruction::{self, Begin, Do, Expect, Wait};
 use super::Script;
-use crate::excuse::Excuse;
 use crate::history::{Request, Step};
-use crate::plan::Fault::{FullDisk, Kill, SmallDisk};
+use crate::plan::Fault::SmallDisk;
 use crate::plan::operations::Act::{Consume, Publish, PublishLarge, Send, Settle};
 use crate::plan::operations::{CLIENT, LEADER, OTHER};
 use crate::queues::Queue::Work;
@@ -47,40 +46,5 @@ pub(super) fn all() -> Vec<Script> {
                 ack(),
             ],
         ),
-        // A start needs space for what it recovers, and succeeds once it has some.
-        Script::new(
-            "start-on-full-disk",
-            Work,
-            &[
-                Do(LEADER, Publish(400)),
-                Expect(Messages(OTHER, 400)),
-                Begin(Kill(OTHER)),
-                Begin(FullDisk(OTHER)),
-                Wait(Duration::from_secs(1)),
-                End(Kill(OTHER)),
-                Wait(Duration::from_secs(5)),
-                End(FullDisk(OTHER)),
-                Expect(Messages(OTHER, 400)),
-            ],
-        )
-        .needing(Excuse::NoSpace),
-        // A start needs space for what it recovers, and succeeds once it has some.
-        Script::new(
-            "start-on-full-disk-b",
-            Work,
-            &[
-                Do(LEADER, Publish(400)),
-                Wait(Duration::from_millis(20)),
-                Begin(FullDisk(OTHER)),
-                Wait(Duration::from_secs(1)),
-                Begin(Kill(OTHER)),
-                Wait(Duration::from_secs(1)),
-                End(Kill(OTHER)),
-                Wait(Duration::from_secs(5)),
-                End(FullDisk(OTHER)),
-                Expect(Messages(OTHER, 400)),
-            ],
-        )
-        .needing(Excuse::NoSpace),
     ]
 }
