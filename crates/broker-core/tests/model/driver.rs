@@ -562,6 +562,7 @@ impl Play {
                 assert!(self.queue.extend_timeout(now, *holder, *id));
                 *since = now;
             }
+            self.naive.deliveries.push(*id);
         }
         if let Some(id) = self.pick_entries(&[which], |_| true).first() {
             assert_eq!(self.queue.replace_content(*id, id.0), Some(id.0));

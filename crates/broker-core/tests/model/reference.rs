@@ -90,8 +90,8 @@ pub(crate) struct Naive {
     /// The consumers that a timeout has cancelled.
     cancelled: BTreeSet<Giver>,
     returns: u64,
-    /// Every delivery that awaited an ack, in their order.
-    deliveries: Vec<EntryId>,
+    /// Every delivery that awaited an ack, in their order. An extended timeout makes one the newest.
+    pub(crate) deliveries: Vec<EntryId>,
     /// The returned messages for which a consumer had credit when it ended.
     unsent: BTreeMap<Giver, Vec<EntryId>>,
     /// Those that follow the return that is being judged.
