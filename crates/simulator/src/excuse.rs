@@ -30,8 +30,6 @@ pub(crate) enum Excuse {
     RolledBack,
 
     // Counts, flags and order.
-    /// A count can go back "if `basic.get` took the message from waiting consumers" (`crates/broker/replication-design.md`).
-    FetchedBeforeCommit,
     /// A crash counts only for a delivery "that is logged as unacknowledged" (`crates/broker/replication.md`), and an
     /// earlier fault can prevent that.
     UnloggedDelivery,

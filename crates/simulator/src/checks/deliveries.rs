@@ -134,9 +134,7 @@ fn judge(timeline: &Timeline, earlier: &[Delivery<'_>], next: &Delivery<'_>) -> 
     }
     let (check, why) = match count.cmp(&previous.count) {
         _ if queue.is_classic() => return found,
-        Ordering::Less if !excuses_lower_count(timeline, &earlier, count) => {
-            (Check::DeliveryCount, String::new())
-        }
+        Ordering::Less => (Check::DeliveryCount, String::new()),
         Ordering::Equal if was_held_at_crash(timeline, previous, next) => (
             Check::CrashCount,
             format!(", although c{holder} held it in a crash"),
@@ -161,31 +159,6 @@ fn judge(timeline: &Timeline, earlier: &[Delivery<'_>], next: &Delivery<'_>) -> 
         );
     }
     found
-}
-
-/// Returns whether this count is no lower than the last one of these deliveries that was certainly committed.
-fn excuses_lower_count(timeline: &Timeline, earlier: &[&Delivery<'_>], count: u32) -> bool {
-    let pairs = earlier.windows(2).rev();
-    let uncommitted = pairs.take_while(|pair| is_fetched_before_commit(timeline, pair[0], pair[1]));
-    let applies = uncommitted
-        .last()
-        .is_some_and(|pair| count >= pair[0].count);
-    timeline.excuses(Excuse::FetchedBeforeCommit, applies)
-}
-
-/// Returns whether `basic.get` took a message whose requeue a fault may have kept from committing.
-/// It does not wait for that commit while consumers are waiting.
-fn is_fetched_before_commit(
-    timeline: &Timeline,
-    before: &Delivery<'_>,
-    fetched: &Delivery<'_>,
-) -> bool {
-    timeline.connection(fetched.entry).is_poller()
-        && before.settled.is_some_and(|requeue| {
-            let committed_at = requeue.at + COMMITTED_AFTER;
-            fetched.entry.at < committed_at
-                && timeline.has_failover(requeue.queue, requeue.at..committed_at)
-        })
 }
 
 fn deliveries(entries: &[Entry]) -> Vec<Delivery<'_>> {
