@@ -267,7 +267,8 @@ fn has_miscounted_requeue(
     match next.count.cmp(&(previous.count + u32::from(counts))) {
         Ordering::Equal => false,
         Ordering::Less => {
-            let is_stopped = timeline.connection(previous.entry).closed_by_operator < NEVER;
+            let holder = timeline.connection(previous.entry);
+            let is_stopped = holder.closed_by_operator < NEVER || time.contains(&holder.failed);
             next.count >= previous.count
                 && !timeline.excuses(Excuse::UncountedRequeue, is_stopped || is_touched())
         }
