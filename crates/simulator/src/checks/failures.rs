@@ -181,12 +181,15 @@ fn check_retry_order(timeline: &Timeline, queue: Queue, violations: &mut Vec<Vio
     }
 }
 
-/// Returns whether a message had died in the queue of this delivery by its time. A queue reports the deaths
-/// of one step after its deliveries.
+/// A queue reports the deaths of one step after its deliveries, but within this time.
+const STEP_TIME: Duration = Duration::from_micros(2);
+
+/// Returns whether a message had died in the queue of this delivery by its time.
 pub(super) fn is_dead(timeline: &Timeline, message: MessageId, at: &Entry) -> bool {
     let mut copies = timeline.queues.copies_of(message).iter();
     copies.any(|copy| {
-        copy.queue.queue == at.queue && death_of(copy).is_some_and(|seen| seen.at <= at.at)
+        copy.queue.queue == at.queue
+            && death_of(copy).is_some_and(|seen| seen.at < at.at + STEP_TIME)
     })
 }
 
