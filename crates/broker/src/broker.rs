@@ -580,12 +580,6 @@ impl Broker {
         self.node.context().close_connections(refusal, |_| true);
     }
 
-    /// Waits until the queues have loaded the messages that were on disk at the start. If that fails
-    /// the node, [`Self::fatal_error`] is set before this returns.
-    pub async fn queues_loaded(&self) {
-        self.node.context().preload.wait_finished().await;
-    }
-
     /// Returns why the node has failed, if it has.
     pub fn fatal_error(&self) -> Option<&FatalError> {
         self.node.context().failure.reason()
