@@ -71,7 +71,9 @@ class Difference:
 
     def surplus_consumers(self, queue: str) -> int:
         """Returns how many more consumers RabbitMQ's queue has."""
-        theirs, ours = (it.get("queues", {}).get(queue, [0, 0]) for it in (self.expected, self.seen))
+        theirs, ours = (
+            it.get("queues", {}).get(queue, [0, 0]) for it in (self.expected, self.seen)
+        )
         return int(theirs[1] - ours[1])
 
     def returns(self, *ways: str) -> Iterator[tuple[Action, Delivery]]:

@@ -47,7 +47,7 @@ def go_through_outage(scene: Scene, worker: Worker, seconds: int) -> float:
 
 
 def failures_in_loop(failures: list[int]) -> list[int]:
-    """Returns the failures after the last fast one. Until then, a fast job ends the waits of all."""
+    """Returns the failures after the last fast one. Until then, fast jobs end every wait."""
     tried: Counter[int] = Counter()
     first = 0
     for number, job in enumerate(failures, 1):
