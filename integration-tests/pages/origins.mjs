@@ -24,7 +24,7 @@ export async function theWildcardOriginGetsNoStoredLogin({ binaries }) {
   async function userSeenBy({ origin }, options) {
     await page.goto(origin);
     return page.evaluate(
-      (request) => fetch(...request).then(async (answer) => (await answer.json()).name, () => 'blocked'),
+      (request) => fetch(...request).then(async (answer) => (answer.ok ? (await answer.json()).name : answer.status), () => 'blocked'),
       [whoami, options],
     );
   }
@@ -32,7 +32,7 @@ export async function theWildcardOriginGetsNoStoredLogin({ binaries }) {
     await page.goto(whoami.replace('//', '//guest:guest@'));
     assert.equal(await userSeenBy(listed, { credentials: 'include' }), 'guest');
     assert.equal(await userSeenBy(other, { credentials: 'include' }), 'blocked');
-    assert.equal(await userSeenBy(other, {}), undefined);
+    assert.equal(await userSeenBy(other, {}), 401);
     assert.equal(await userSeenBy(other, { headers: { authorization: `Basic ${btoa('guest:guest')}` } }), 'guest');
   } finally {
     await close();
