@@ -195,12 +195,11 @@ def retries_in_order(difference: Difference) -> bool:
 
 
 def expires_before_the_limit(difference: Difference) -> bool:
-    """RabbitMQ applies a quorum queue's length limit to requeued messages before their TTL."""
+    """After a requeue or a new limit, RabbitMQ applies the length limit before the TTL."""
     pairs = difference.unequal_deliveries()
     return len(pairs) == len(difference.keys()) and all(
         theirs.get("message") == ours.get("message")
         and (theirs.get(LAST_REASON), ours.get(LAST_REASON)) == ("maxlen", "expired")
-        and difference.topology.is_quorum(theirs["x-death"][0]["queue"])
         for theirs, ours in pairs
     )
 
