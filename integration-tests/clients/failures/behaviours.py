@@ -3,6 +3,7 @@
 import signal
 import time
 from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 
 from scene import Scene, Worker
@@ -26,7 +27,9 @@ def check_losses(scene: Scene, worker: Worker, limit: int | None, channel_ends: 
     assert len(scene.dead) <= most, f"{channel_ends} ends of a channel may cost only {most} jobs"
 
 
-def go_through_outage(scene: Scene, worker: Worker, seconds: int) -> float:
+def go_through_outage(
+    scene: Scene, worker: Worker, seconds: int, has_effect: Callable[[list[int]], object] = bool
+) -> float:
     """Lets every job fail, and returns for how long. In a cluster, the leader is killed halfway."""
     scene.start(worker)
     scene.publish(20)
@@ -34,7 +37,7 @@ def go_through_outage(scene: Scene, worker: Worker, seconds: int) -> float:
     began = time.monotonic()
     scene.outage_file.touch()
     scene.publish(JOBS)
-    scene.wait("a job fails", lambda: scene.failures)
+    scene.wait("the outage has taken effect", lambda: has_effect(scene.failures))
     scene.go_on_for(seconds / 2)
     if len(scene.nodes) > 1:
         scene.kill_leader()
@@ -59,7 +62,7 @@ def failures_in_loop(failures: list[int]) -> list[int]:
 
 def outage(scene: Scene, worker: Worker, _limit: None, seconds: int = 5) -> None:
     """Every job is nacked for a while, under the default limit. None is lost or overtaken."""
-    lasted_s = go_through_outage(scene, worker, seconds)
+    lasted_s = go_through_outage(scene, worker, seconds, has_effect=failures_in_loop)
     leaders = min(len(scene.nodes), 2)
     tried = Counter(scene.failures)
     assert len(tried) <= leaders * worker.prefetch, f"{len(tried)} jobs of the backlog were tried"
