@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration_tests::{ConsumerSpec, QueueSpec, Value, expect_soon};
+use integration_tests::{ConsumerSpec, QueueSpec, expect_soon};
 use serde_json::json;
 
 use crate::local_cluster::{TestCluster, name_of, others};
@@ -140,11 +140,7 @@ fn a_blocked_worker_on_a_follower_uses_up_no_delivery_limit() {
     let path = format!("/api/queues/%2F/{DEFAULT_QUEUE}");
     expect_soon("the queue", &200, || cluster.http(leader).status(&path));
     let letter = control.get_soon(DEFAULT_QUEUE);
-    let Some(Value::Array(attempts)) = letter.properties.get("x-death-attempts") else {
-        panic!("no attempts: {letter:?}");
-    };
-    let is_loss = |attempt: &&Value| matches!(attempt, Value::Table(it) if it.get("end") == Some(&"connection-lost".into()));
-    assert_eq!(attempts.iter().filter(is_loss).count(), 2, "{attempts:?}");
+    assert_eq!(letter.lost_attempts().len(), 2, "{letter:?}");
 }
 
 #[test]

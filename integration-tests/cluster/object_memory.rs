@@ -1,6 +1,5 @@
 //! A tenant's large arguments stay within the memory budget of each node, also in a snapshot.
 
-use integration_tests::connection::WaitError;
 use integration_tests::request::queue_declare;
 use integration_tests::{Connection, Login, QueueSpec, expect_after};
 use serde_json::json;
@@ -12,17 +11,12 @@ const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120);
 
 /// Declares queues with one large argument until one is refused, and returns how many have passed.
 fn fill(tenant: &Connection) -> usize {
-    let (channel, padding) = (tenant.channel(1), "x".repeat(100_000));
-    let is_refused = |number: &usize| {
+    let padding = "x".repeat(100_000);
+    let queues = (0..400).map(|number| {
         let queue = QueueSpec::durable(&format!("t.{number}"));
-        channel.send(&queue_declare(&queue.argument("padding", padding.as_str())));
-        match tenant.wait_within(1, &["queue.declare-ok"], TIMEOUT) {
-            Ok(_) => false,
-            Err(WaitError::Closed(close)) if close.text.contains("object memory limit") => true,
-            Err(other) => panic!("{other:?}"),
-        }
-    };
-    (0..400).find(is_refused).expect("A queue is refused.")
+        queue_declare(&queue.argument("padding", padding.as_str()))
+    });
+    tenant.channel(1).declare_until_refused(queues, TIMEOUT)
 }
 
 #[test]

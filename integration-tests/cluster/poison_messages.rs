@@ -1,6 +1,6 @@
 //! Only the job that crashes its worker is dead-lettered, also through a follower and a failover.
 
-use integration_tests::{Channel, ConsumerSpec, QueueSpec, Value, expect_soon};
+use integration_tests::{Channel, ConsumerSpec, QueueSpec, expect_soon};
 
 use crate::local_cluster::{TestCluster, others};
 
@@ -65,16 +65,9 @@ fn only_the_poison_job_is_dead_lettered_and_its_attempts_count_the_suspects() {
         assert_eq!((done, crashes as usize), (healthy_jobs(), expected.len()));
         let letter = cluster.channel(far).get_soon("dead");
         assert_eq!(letter.text(), POISON.to_string());
-        let Some(Value::Array(attempts)) = letter.properties.get("x-death-attempts") else {
-            panic!("no attempts: {letter:?}");
-        };
-        let suspects = attempts.iter().map(|attempt| match attempt {
-            Value::Table(own) if own.get("end") == Some(&"connection-lost".into()) => {
-                own.get("suspects").and_then(Value::as_integer)
-            }
-            _ => None,
-        });
-        assert_eq!(Vec::from_iter(suspects.flatten()), expected);
+        let attempts = letter.lost_attempts();
+        let suspects = (attempts.iter()).filter_map(|own| own.get("suspects")?.as_integer());
+        assert_eq!(Vec::from_iter(suspects), expected);
     }
 }
 

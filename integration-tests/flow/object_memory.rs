@@ -1,6 +1,5 @@
 //! A tenant with few permissions cannot exhaust a node with a watermark of 128 MiB through objects.
 
-use integration_tests::connection::WaitError;
 use integration_tests::http::{Answer, Http};
 use integration_tests::request::{exchange_declare, queue_bind, queue_declare};
 use integration_tests::wire::Table;
@@ -58,21 +57,9 @@ impl Scene {
 
     /// Declares objects that take so many bytes when they are encoded, and returns how many have passed.
     fn fill(&self, encoded_bytes: usize, declaration: impl Fn(usize) -> Method) -> usize {
+        let declarations = (0..LARGE_BYTES_MAX / encoded_bytes + 5).map(declaration);
         let channel = self.connect().channel(1);
-        let replies = ["queue.declare-ok", "exchange.declare-ok", "queue.bind-ok"];
-        for number in 0..LARGE_BYTES_MAX / encoded_bytes + 5 {
-            channel.send(&declaration(number));
-            match channel.connection().wait_within(1, &replies, TIMEOUT) {
-                Ok(_) => {}
-                Err(WaitError::Closed(close))
-                    if close.code == 406 && close.text.contains(LIMIT) =>
-                {
-                    return number;
-                }
-                Err(other) => panic!("{other:?}"),
-            }
-        }
-        panic!("no object is refused");
+        channel.declare_until_refused(declarations, TIMEOUT)
     }
 
     /// Requests a list from six clients at once. Those that get no turn within its time get 503.

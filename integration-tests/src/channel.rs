@@ -9,7 +9,7 @@ use test_kit::wait::{expect_soon, poll_for};
 
 use crate::connection::{Close, Connection, Content, QUIET, TIMEOUT, WaitError, encode_publish};
 use crate::request::{self, ConsumerSpec, ExchangeSpec, Publication, QueueSpec};
-use crate::wire::{Argument, Method, Properties, Table, frame};
+use crate::wire::{Argument, Method, Properties, Table, Value, frame};
 
 /// A message received through `basic.deliver` or `basic.get-ok`.
 #[derive(Clone, Debug, PartialEq)]
@@ -38,6 +38,18 @@ impl Delivery {
     /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    /// The attempts in a dead letter's `x-death-attempts` that ended with a lost connection.
+    #[track_caller]
+    pub fn lost_attempts(&self) -> Vec<&Table> {
+        let Some(Value::Array(attempts)) = self.properties.get("x-death-attempts") else {
+            panic!("no attempts: {self:?}");
+        };
+        Vec::from_iter(attempts.iter().filter_map(|attempt| match attempt {
+            Value::Table(own) if own.get("end") == Some(&"connection-lost".into()) => Some(own),
+            _ => None,
+        }))
     }
 }
 
@@ -280,6 +292,29 @@ impl Channel {
         let bytes = |one: Method| frame::frame(frame::METHOD, self.number, &one.encode());
         self.connection
             .send_bytes(&methods.into_iter().flat_map(bytes).collect::<Vec<_>>());
+    }
+
+    /// Declares objects until the object memory limit refuses one, and returns how many have passed.
+    #[track_caller]
+    pub fn declare_until_refused(
+        &self,
+        declarations: impl Iterator<Item = Method>,
+        limit: Duration,
+    ) -> usize {
+        let replies = ["queue.declare-ok", "exchange.declare-ok", "queue.bind-ok"];
+        for (passed, declaration) in declarations.enumerate() {
+            self.send(&declaration);
+            match self.connection.wait_within(self.number, &replies, limit) {
+                Ok(_) => {}
+                Err(WaitError::Closed(close))
+                    if close.code == 406 && close.text.contains("object memory limit") =>
+                {
+                    return passed;
+                }
+                Err(other) => panic!("{other:?}"),
+            }
+        }
+        panic!("no object is refused");
     }
 
     fn count_published(&self, count: u64) {
