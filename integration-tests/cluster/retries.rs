@@ -37,10 +37,6 @@ fn a_dead_letter_is_retried_only_for_the_targets_that_refused_it_on_any_node() {
     }
     // The full ones come first: emptying them takes many retries.
     for target in &targets {
-        assert_eq!(
-            channel.take_retried("fan", target, texts.len()),
-            texts,
-            "{target}"
-        );
+        assert_eq!(channel.take_soon(target, texts.len()), texts, "{target}");
     }
 }

@@ -162,30 +162,46 @@ fn reconfigure_source(broker: &BrokerProcess) {
     broker.http().put("/api/policies/%2F/retry", &policy);
 }
 
-/// The simulator's caretaker relies on this.
 #[test]
-fn new_settings_retry_refused_dead_letters_and_unrelated_declarations_do_not() {
+fn refused_dead_letters_move_on_as_their_target_is_emptied() {
+    for kind in [QueueSpec::durable, QueueSpec::quorum] {
+        let broker = BrokerProcess::start();
+        let (channel, http) = (broker.channel(), broker.http());
+        let target = kind("target").argument("x-max-length", 500);
+        channel.declare(&target.argument("x-overflow", "reject-publish"));
+        channel.declare(&at_least_once().argument("x-message-ttl", 1));
+        channel.put_all("source", texts(2_000));
+        expect_why(&http, "source", "did not accept them");
+        let mut arrived = Vec::new();
+        for _ in 0..4 {
+            channel.expect_ready("target", 500);
+            let taken = (0..500).map(|_| channel.take("target").expect("It is ready."));
+            arrived.extend(taken.map(|letter| letter.text()));
+        }
+        arrived.sort_by_key(|text| text.parse::<u32>().ok());
+        assert_eq!(arrived, Vec::from_iter(texts(2_000)));
+        expect_removed(&http, "source", "dead_lettered", 2_000);
+    }
+}
+
+#[test]
+fn a_target_dead_letters_a_message_that_it_keeps_refusing_only_once() {
     let broker = BrokerProcess::start();
-    let channel = broker.channel();
-    let target = QueueSpec::durable("target").argument("x-max-length", 1);
-    channel.declare(&target.argument("x-overflow", "reject-publish"));
-    channel.put_all("target", ["first"]);
-    channel.declare(&at_least_once());
+    let (channel, http) = (broker.channel(), broker.http());
+    let target = QueueSpec::durable("target")
+        .argument("x-max-length", 0)
+        .argument("x-overflow", "reject-publish-dlx")
+        .argument("x-dead-letter-exchange", "")
+        .argument("x-dead-letter-routing-key", "overflow");
+    for queue in [QueueSpec::durable("overflow"), target, at_least_once()] {
+        channel.declare(&queue);
+    }
     channel.put_all("source", ["held"]);
     channel.discard(&channel.get_soon("source"));
-    expect_soon("the held dead letter", &true, || {
-        broker.http().get("/api/queues/%2F/source")["dead_letters_held"].is_object()
+    expect_soon("three attempts", &true, || {
+        balance(&http, "target").entered >= 3
     });
-    assert_eq!(channel.purge("target"), 1);
-    channel.declare_exchange(&ExchangeSpec::durable("unrelated", "fanout"));
-    channel.call(&exchange_bind("unrelated", "amq.topic", "#"));
-    channel.declare(&QueueSpec::durable("other"));
-    channel.bind("other", "unrelated", "");
-    // A retry would have taken the only place.
-    assert!(channel.publish_confirmed(&Publication::to_queue("target", "second")));
-    assert_eq!(channel.purge("target"), 1);
-    reconfigure_source(&broker);
-    assert_eq!(channel.get_soon("target").text(), "held");
+    assert_eq!(channel.take_all("overflow"), ["held"]);
 }
 
 #[test]

@@ -249,13 +249,32 @@ def requeues_for_an_outranked_consumer(difference: Difference) -> bool:
     ) and any(each.kind == "consume" and "priority=" in each.details for each in difference.actions)
 
 
-def refuses_a_dead_letter(difference: Difference) -> bool:
+def refusing_targets(difference: Difference) -> Iterator[tuple[str, str]]:
+    """Yields each queue with `at-least-once` and a target of it that may have refused a message."""
+    for action, queues in difference.counted_queues():
+        topology = action.topology
+        for source in queues:
+            if "dead-letter-strategy" not in topology.settings(source):
+                continue
+            for target in queues.keys() & topology.with_targets(source) - {source}:
+                refuses = topology.settings(target).get("overflow", "drop-head") != "drop-head"
+                if refuses and may_be_full(action, target, queues[target][0], difference):
+                    yield source, target
+
+
+def overshoots_with_dead_letters(difference: Difference) -> bool:
     return any(
-        "." in queue
-        and difference.topology.quorum_overflow(queue) == "reject-publish"
-        and difference.surplus(queue) > 0
-        and difference.is_confined_to(queue)
-        for queue in difference.queues()
+        difference.topology.is_quorum(target)
+        and difference.surplus(target) > 0
+        and difference.is_confined_to(target)
+        for _, target in refusing_targets(difference)
+    )
+
+
+def retries_as_soon_as_there_is_room(difference: Difference) -> bool:
+    return any(
+        difference.surplus(target) < 0 and difference.is_confined_to(target)
+        for _, target in refusing_targets(difference)
     )
 
 
@@ -282,5 +301,6 @@ RULES = [
     Rule("commit-order", "The order of a commit's publishes", commits_in_order),
     Rule("commit-after-deletion", "A commit after the queue", commits_to_a_deleted_queue),
     Rule("outranked-consumer", "A single active consumer", requeues_for_an_outranked_consumer),
-    Rule("dead-letter-for-full-queue", None, refuses_a_dead_letter),
+    Rule("dead-letter-overshoot", "Length limit of a quorum queue", overshoots_with_dead_letters),
+    Rule("prompt-retry", "A full target has refused", retries_as_soon_as_there_is_room),
 ]

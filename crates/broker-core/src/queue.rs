@@ -80,7 +80,9 @@ pub use effect::{
     CancelCause, Delivery, Effect, Effects, EnqueueRefusal, FetchedMessage, QueueError, TimedOut,
     TimeoutAction,
 };
-pub use entry::{ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView, Expiry};
+pub use entry::{
+    ChannelId, ConsumerId, EnqueueRun, Entry, EntryId, EntryState, EntryView, Expiry, Sender,
+};
 pub use failures::{FailureReport, MessageFailure};
 pub use handle::{ContentHandle, PackedHandle};
 pub use machine::QueueMachine;

@@ -16,6 +16,7 @@
 
 pub(crate) mod completion;
 pub(crate) mod corrections;
+pub(crate) mod held_route;
 pub(crate) mod leadership;
 mod pending_removals;
 pub(crate) mod republish_progress;

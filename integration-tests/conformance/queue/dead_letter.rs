@@ -211,6 +211,23 @@ fn reject_publish_dlx_dead_letters_a_refused_publish() {
     });
 }
 
+// rabbitmq: `reject-publish` of a quorum queue stops only senders that wait for an answer.
+#[test]
+fn at_most_once_dead_letters_enter_a_full_quorum_queue() {
+    conformance(|ctx| {
+        for kind in BOTH {
+            let fixture = fixture(ctx, kind, |spec| spec.argument("x-message-ttl", 1));
+            let (channel, full) = (&fixture.channel, ctx.queue(&format!("full-{kind}")));
+            let spec = QueueSpec::quorum(&full).argument("x-max-length", 5);
+            channel.declare(&spec.argument("x-overflow", "reject-publish"));
+            channel.bind(&full, &fixture.exchange, "");
+            channel.put_all(&fixture.source, (0..20).map(|number| number.to_string()));
+            channel.expect_ready(&full, 20);
+            channel.expect_ready(&fixture.dead, 20);
+        }
+    });
+}
+
 // rabbitmq: reason delivery_limit
 #[test]
 fn a_message_that_failed_too_often_is_dead_lettered() {

@@ -61,7 +61,7 @@ impl<C: ContentHandle> QueueMachine<C> {
             });
         }
         self.catch_up(now, out);
-        match self.check_limits(now, bytes, out, may_take) {
+        match self.check_limits(now, (alone.sender, bytes), out, may_take) {
             LimitCheck::Accepted => {
                 self.append(now, alone, iter::once((content, bytes)));
                 self.enforce_limits(now, out, may_take);

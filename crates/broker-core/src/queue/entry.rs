@@ -99,6 +99,7 @@ impl<C> Entry<C> {
             expires_at: self.expires_at,
             delivery_count: self.delivery_count,
             acquired_count: self.acquired_count,
+            sender: Sender::Publisher,
         };
         (row, iter::once((self.content, self.bytes)))
     }
@@ -120,6 +121,20 @@ pub struct EnqueueRun {
     pub delivery_count: u32,
     /// See [`Entry::acquired_count`].
     pub acquired_count: u32,
+    /// Who has sent the messages.
+    pub sender: Sender,
+}
+
+/// Who has sent a message, as far as that matters to a full queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sender {
+    /// Anyone but the others.
+    #[default]
+    Publisher,
+    /// A queue that sends its dead letter only once.
+    AtMostOnce,
+    /// A queue that has kept the message after a refusal, and tries again.
+    Retry,
 }
 
 impl EnqueueRun {

@@ -1,5 +1,5 @@
 //! Length limits: which messages are refused and which are dropped. The limits are exact for every
-//! queue type.
+//! queue type, except that at-most-once dead letters enter a quorum queue with `reject-publish`.
 //!
 //! A message that a consumer can receive at once does not cause an overflow, because RabbitMQ
 //! counts after delivering. Callers enqueue whole batches before they dispatch, so this module
@@ -12,6 +12,7 @@ use rustc_hash::FxHashSet;
 use super::Pause;
 use super::dispatch::{DispatchStep, Offer, no_quota};
 use super::effect::Effects;
+use super::entry::Sender;
 use super::handle::ContentHandle;
 use super::machine::QueueMachine;
 use super::rules::OverflowAction;
@@ -75,32 +76,45 @@ impl<C: ContentHandle> QueueMachine<C> {
         self.rules.dead_letters.has_exchange()
     }
 
+    /// Returns the refusal of a message. Only the first refusal makes a dead letter of it.
+    pub(super) fn refusal(&self, sender: Sender) -> LimitCheck {
+        let dies = matches!(
+            self.rules.overflow,
+            OverflowAction::Refuse { dead_letter: true }
+        );
+        LimitCheck::Refused {
+            dead_letter: dies && sender != Sender::Retry,
+        }
+    }
+
     pub(super) fn check_limits(
         &mut self,
         now: Timestamp,
-        bytes: u32,
+        (sender, bytes): (Sender, u32),
         out: &mut Effects<C>,
         may_take: &mut impl FnMut(Offer) -> Pause,
     ) -> LimitCheck {
         let OverflowAction::Refuse { dead_letter } = self.rules.overflow else {
             return LimitCheck::Accepted;
         };
+        // rabbitmq: quorum queues, `reject-publish` stops only senders that wait for an answer
+        if sender == Sender::AtMostOnce && self.rules.kind == QueueKind::Quorum && !dead_letter {
+            return LimitCheck::Accepted;
+        }
         while self.would_refuse(bytes) {
             if self.is_suspended {
-                return LimitCheck::Refused { dead_letter };
+                return self.refusal(sender);
             }
             if self.is_head_held_back() {
                 return if self.exceeds_limits_after_dispatch(1, u64::from(bytes)) {
-                    LimitCheck::Refused { dead_letter }
+                    self.refusal(sender)
                 } else {
                     LimitCheck::Accepted
                 };
             }
             match self.dispatch_one(now, out, may_take) {
                 DispatchStep::Delivered(_) | DispatchStep::Expired | DispatchStep::NextChanged => {}
-                DispatchStep::NoCredit | DispatchStep::Empty => {
-                    return LimitCheck::Refused { dead_letter };
-                }
+                DispatchStep::NoCredit | DispatchStep::Empty => return self.refusal(sender),
             }
         }
         LimitCheck::Accepted

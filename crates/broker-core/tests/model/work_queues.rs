@@ -452,6 +452,7 @@ impl World {
             expires_at: None,
             delivery_count: 0,
             acquired_count: 0,
+            sender: Default::default(),
         };
         let mut effects = Vec::new();
         // The consumer declines, so that all deliveries follow the arrival.

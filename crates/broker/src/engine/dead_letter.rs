@@ -29,6 +29,7 @@
 //! | `Lease` | The source is replicated, and this node has no metadata lease | No | Waits for it, or spares it | The first tick with a lease |
 //! | `DefaultQueue` | That queue is missing, or has refused it | Yes | Saves it, or drops it | The first tick after the queue's creation, or after a second |
 //! | `Target` | It is at-least-once and has no route or was refused, or this replica cannot read it | Yes | Saves it, or drops it | A declaration or a binding on its way, new settings or a repair; ticks after a reconnect or a lost leader; `DEAD_LETTER_RETRY_MS` |
+//! | `Refusal` | As `Target`, and a target that was reached has refused it | Yes | Saves it, or drops it | The arrival of the oldest, which is tried up to twice a second; all that ends `Target` |
 //! | `Room` | The default queue is full, and it must not give way | Yes | Saves it, or drops it | Ample room in that queue; all that ends `Target` |
 //! | `DiskSpace` | It has several targets during a disk alarm | Yes | Saves it, or drops it | The end of the alarm; all that ends `Target` |
 //!
@@ -49,7 +50,6 @@ pub(super) mod waits;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use amqp::{Properties, Table};
@@ -65,6 +65,7 @@ use crate::base::clock;
 use crate::format::batch::{Blob, EntryMeta, NewMessage};
 use crate::format::routing_key::{self, RoutingKey};
 use crate::log::completion::{DeadLetterAttempt, SpareCopy};
+use crate::log::held_route::HeldRoute;
 use crate::queue::dead_letter::DeadLetterJob;
 use crate::queue::{Queue, QueueRole};
 use crate::stats::deaths::DeathStrategy;
@@ -140,20 +141,10 @@ pub(super) fn attempt_of(job: &DeadLetterJob) -> DeadLetterAttempt {
         entry: job.entry,
         reason: job.reason,
         way: job.way,
-        route: 0,
+        route: HeldRoute::Other(0),
         reservation: None,
         fallback: None,
     }
-}
-
-/// The bit that is set in a route which depends only on the message's own routing key.
-const ONE_KEY: u64 = 1;
-
-/// Returns the route of the dead letters that have only this routing key.
-fn route_of_key(key: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    key.hash(&mut hasher);
-    hasher.finish() | ONE_KEY
 }
 
 /// Like [`attempt_of`], with the route by which the dead letter is grouped if it is held.
@@ -162,12 +153,10 @@ fn routed_attempt_of(job: &DeadLetterJob, has_fixed_key: bool) -> DeadLetterAtte
     let may_be_held = job.way >= DeadLetterWay::Keep && !has_fixed_key;
     let loaded = job.loaded.as_ref().filter(|_| may_be_held);
     if let Some(blob) = loaded.and_then(|loaded| loaded.blob()) {
-        attempt.route = route_of_key(&blob.routing_key.bytes());
+        attempt.route = HeldRoute::of_key(&blob.routing_key.bytes());
         for name in ["CC", "BCC"] {
             if let Some(keys) = Properties::trusted(blob.properties).header(name) {
-                let mut hasher = DefaultHasher::new();
-                (attempt.route, format!("{keys:?}")).hash(&mut hasher);
-                attempt.route = hasher.finish() & !ONE_KEY;
+                attempt.route = attempt.route.with_keys(&format!("{keys:?}"));
             }
         }
     }
@@ -271,6 +260,7 @@ impl<'a> DeadLetter<'a> {
             // The time was meant for the queue that it has left.
             has_delivery_time: false,
             is_moved: true,
+            ..EntryMeta::default()
         };
         Self {
             blob,
@@ -300,7 +290,8 @@ fn try_publish(engine: &Engine, queue: &Arc<Queue>, job: &DeadLetterJob) -> Resu
     let record = record.ok_or(DeadLetterFailure::NoRoute)?;
     let exchange = record.settings.dead_letter_exchange.as_ref();
     let exchange = exchange.ok_or(DeadLetterFailure::ExchangeMissing)?;
-    let letter = DeadLetter::new(queue, job).ok_or(DeadLetterFailure::Unreadable)?;
+    let mut letter = DeadLetter::new(queue, job).ok_or(DeadLetterFailure::Unreadable)?;
+    letter.meta.sender = job.sender();
     // rabbitmq docs: dead letter exchanges, routing
     let new_key = record.dead_letter_routing_key().map(routing_key::truncated);
     let message = NewMessage {

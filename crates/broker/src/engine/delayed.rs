@@ -188,12 +188,11 @@ pub(crate) fn release(
         priority: scan.priority,
         published_at: now,
         expires_at: expiration.map(|span| now + span),
-        delivery_count: 0,
-        acquired_count: 0,
         has_delivery_time: Properties::trusted(&properties)
             .header(DELIVERY_TIME_HEADER)
             .is_some(),
-        is_moved: false,
+        sender: job.sender(),
+        ..EntryMeta::default()
     };
     let parts = route.parts(engine, &progress);
     engine.send_dead_letter(

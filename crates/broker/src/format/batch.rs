@@ -47,7 +47,7 @@
 use std::ops::Range;
 
 use amqp::Properties;
-use broker_core::queue::{EntryId, KeyDecisions};
+use broker_core::queue::{EntryId, KeyDecisions, Sender};
 use broker_core::{Timestamp, dead_letter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cluster::{NodeId, RequestId};
@@ -109,6 +109,10 @@ const PERSISTENT: u8 = 1;
 const HAS_PRIORITY: u8 = 2;
 const HAS_DELIVERY_TIME: u8 = 4;
 const IS_MOVED: u8 = 8;
+/// These name the [`Sender`]. Only the leader that enqueues a message reads them, and it logs its refusal.
+/// So they need no version: a leader that ignores them treats the message as a publisher's.
+const IS_AT_MOST_ONCE: u8 = 16;
+const IS_RETRY: u8 = 32;
 
 /// The message was dead-lettered, so a broker wrote its death history.
 const BLOB_DEAD_LETTERED: u8 = 1;
@@ -137,6 +141,7 @@ pub(crate) struct EntryMeta {
     pub(crate) has_delivery_time: bool,
     /// Whether it is a dead letter or was moved by an operator, and so is never a duplicate.
     pub(crate) is_moved: bool,
+    pub(crate) sender: Sender,
 }
 
 impl EntryMeta {
@@ -262,7 +267,9 @@ pub(crate) fn put_publish(
     let flags = flag(PERSISTENT, meta.persistent)
         | flag(HAS_PRIORITY, meta.priority.is_some())
         | flag(HAS_DELIVERY_TIME, meta.has_delivery_time)
-        | flag(IS_MOVED, meta.is_moved);
+        | flag(IS_MOVED, meta.is_moved)
+        | flag(IS_AT_MOST_ONCE, meta.sender == Sender::AtMostOnce)
+        | flag(IS_RETRY, meta.sender == Sender::Retry);
     // Assemble the head first, because every append checks the vector's capacity.
     let mut head = [PUBLISH; 1 + PUBLISH_HEAD_BYTES];
     let mut rest = &mut head[1..];
@@ -821,6 +828,11 @@ impl<'a> BatchCommands<'a> {
             acquired_count: head.get_u32_le(),
             has_delivery_time: flags & HAS_DELIVERY_TIME != 0,
             is_moved: flags & IS_MOVED != 0,
+            sender: match flags & (IS_AT_MOST_ONCE | IS_RETRY) {
+                IS_AT_MOST_ONCE => Sender::AtMostOnce,
+                IS_RETRY => Sender::Retry,
+                _ => Sender::Publisher,
+            },
         }
         .on_clock_ahead_by(self.clock_offset_ms);
         let targets = usize::from(head.get_u16_le());
@@ -1195,6 +1207,7 @@ mod tests {
             acquired_count: 4,
             has_delivery_time: true,
             is_moved: true,
+            sender: Sender::Retry,
         }
     }
 

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::RemovalBatchId;
+use super::held_route::HeldRoute;
 use super::republish_progress::RepublishProgress;
 use crate::client::channel_state::ChannelState;
 use crate::format::message_ref::LoadedBlob;
@@ -214,8 +215,7 @@ pub(crate) struct DeadLetterAttempt {
     pub(crate) entry: EntryId,
     pub(crate) reason: DeathReason,
     pub(crate) way: DeadLetterWay,
-    /// A hash that dead letters with the same route share.
-    pub(crate) route: u64,
+    pub(crate) route: HeldRoute,
     /// The default dead-letter queue and the bytes that are reserved in it, if any are.
     pub(crate) reservation: Option<(QueueId, u64)>,
     /// Set if the target is the default dead-letter queue, to the strategy that counts the death.

@@ -60,6 +60,7 @@ impl SourceMessage {
             acquired_count: self.acquired_count,
             has_delivery_time: self.due.is_some(),
             is_moved: true,
+            ..EntryMeta::default()
         }
     }
 

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use broker_core::Timestamp;
 use broker_core::dead_letter::{DeadLetterCause, DeadLetterWay, DeathReason};
 use broker_core::metadata::QueueId;
-use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, Expiry, RemovalReason};
+use broker_core::queue::{ChannelId, DeliveryHistory, EntryId, Expiry, RemovalReason, Sender};
+use broker_core::{Millis, Timestamp};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use self::held_routes::HeldRoutes;
-use self::waits::DeadLetterWait::{DiskSpace, Room, Target};
+use self::waits::DeadLetterWait::{DiskSpace, Refusal, Room, Target};
 use super::context::QueueContext;
 use super::history::Initiator;
 use super::observer::QueueEvent;
@@ -102,7 +102,8 @@ impl Queue {
         let mut followers = Vec::new();
         let is_released = self.with_state(|state| {
             if let Some(letters) = &mut state.dead_letters {
-                followers = letters.held_routes.take_followers(entry);
+                let is_live = |id| state.machine.entry(id).is_some();
+                followers = letters.held_routes.take_followers(entry, is_live);
             }
             match death {
                 _ if !is_removed || self.is_delay_store() => {}
@@ -181,6 +182,7 @@ impl Queue {
             delivery_count: letter.delivery_count,
             acquired_count: letter.acquired_count,
             way,
+            was_refused: letters.held_routes.was_refused(letter.id),
             history: letter.history,
             progress,
         });
@@ -233,18 +235,23 @@ impl Queue {
             machine.dead_letter_failed(now, &[entry], effects);
         });
         self.with_state(|state| {
-            if state.machine.entry(entry).is_some() {
+            let bytes = state.machine.entry(entry).map(|held| held.bytes);
+            if bytes.is_some() {
                 let letters = state.dead_letters.get_or_insert_default();
                 letters.held_routes.add(entry, attempt.route);
                 // Its own targets may have room before the default dead-letter queue does.
                 letters.progress.forget_refusal(entry);
             }
-            let wait = match why {
-                DeadLetterFailure::DefaultQueueFull => Room,
-                DeadLetterFailure::DiskAlarm => DiskSpace,
+            let now = clock::now();
+            let (wait, at) = match (why, bytes) {
+                (DeadLetterFailure::DefaultQueueFull, _) => (Room, now),
+                (DeadLetterFailure::DiskAlarm, _) => (DiskSpace, now),
+                (_, Some(bytes)) if attempt.route.is_refused() => {
+                    (Refusal, now + delay_after_refusal(bytes))
+                }
                 _ => return,
             };
-            context.waiting_sources.add(wait, self.id, clock::now());
+            context.waiting_sources.add(wait, self.id, at);
         });
         self.report_held(context, Some(why));
     }
@@ -306,6 +313,11 @@ impl Queue {
     }
 }
 
+/// A target logs what it refuses, so the retries of a large message are limited to a mebibyte a second.
+fn delay_after_refusal(bytes: u32) -> Millis {
+    Millis(u64::from(bytes >> 10).max(500))
+}
+
 /// A message to be published to its queue's dead-letter exchange.
 #[derive(Clone, Debug)]
 pub(crate) struct DeadLetterJob {
@@ -316,6 +328,8 @@ pub(crate) struct DeadLetterJob {
     pub(crate) delivery_count: u32,
     pub(crate) acquired_count: u32,
     pub(crate) way: DeadLetterWay,
+    /// Whether a target has refused its last attempt.
+    pub(crate) was_refused: bool,
     /// The message's delivery history, if one was recorded.
     pub(crate) history: Option<Box<DeliveryHistory>>,
     /// The progress of earlier attempts.
@@ -323,6 +337,14 @@ pub(crate) struct DeadLetterJob {
 }
 
 impl DeadLetterJob {
+    pub(crate) fn sender(&self) -> Sender {
+        match self.way {
+            DeadLetterWay::KeepUntilConfirmed if self.was_refused => Sender::Retry,
+            DeadLetterWay::KeepUntilConfirmed => Sender::Publisher,
+            _ => Sender::AtMostOnce,
+        }
+    }
+
     /// Returns its entry for the removal history, which still lacks the outcome.
     pub(crate) fn removal(&self) -> Removal {
         let blob = self.loaded.as_ref().and_then(LoadedBlob::blob);

@@ -42,6 +42,7 @@ impl IncomingRun<'_> {
             expires_at: self.meta.expires_at,
             delivery_count: self.meta.delivery_count,
             acquired_count: self.meta.acquired_count,
+            sender: self.meta.sender,
         }
     }
 }

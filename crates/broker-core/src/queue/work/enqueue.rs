@@ -10,7 +10,6 @@ use crate::queue::entry::EnqueueRun;
 use crate::queue::handle::ContentHandle;
 use crate::queue::limits::LimitCheck;
 use crate::queue::machine::QueueMachine;
-use crate::queue::rules::OverflowAction;
 use crate::settings::QueueKind;
 use crate::time::Timestamp;
 use crate::work_queue::{KeyHash, WorkAttributes};
@@ -55,15 +54,11 @@ impl<C: ContentHandle> QueueMachine<C> {
             .group
             .is_some_and(|group| self.overflows_group(group, decidable))
         {
-            let dead_letter = matches!(
-                self.rules.overflow,
-                OverflowAction::Refuse { dead_letter: true }
-            );
-            LimitCheck::Refused { dead_letter }
+            self.refusal(row.sender)
         } else if decidable.is_some_and(|arrival| self.fits_by_replacing(&arrival, bytes)) {
             LimitCheck::Accepted
         } else {
-            self.check_limits(now, bytes, out, may_take)
+            self.check_limits(now, (row.sender, bytes), out, may_take)
         };
         if let LimitCheck::Refused { dead_letter } = check {
             if let Some(arrival) = logged {

@@ -19,6 +19,7 @@ use crate::base::{clock, offload};
 use crate::engine::Engine;
 use crate::engine::dead_letter_files::{FileContent, SaveOutcome, encode_dead_letter};
 use crate::log::completion::DeadLetterAttempt;
+use crate::log::held_route::HeldRoute;
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait;
 use crate::stats::history::{Removal, RemovalCause};
@@ -92,7 +93,7 @@ impl Engine {
                 entry,
                 reason,
                 way: rules.way(DeadLetterCause::Pending(reason)),
-                route: 0,
+                route: HeldRoute::Other(0),
                 reservation: None,
                 fallback: None,
             };

@@ -19,6 +19,7 @@ use crate::engine::route::Route;
 use crate::engine::transient::TransientBatch;
 use crate::format::batch::{EntryMeta, NewMessage};
 use crate::log::completion::{Completion, DeadLetterAttempt, DeadLetterReceipt, SpareCopy};
+use crate::log::held_route::HeldRoute;
 use crate::log::republish_progress::RepublishProgress;
 use crate::queue::Queue;
 use crate::queue::dead_letter::DeadLetterJob;
@@ -80,7 +81,7 @@ impl Engine {
     }
 
     fn apply_outcomes(&self, source: &Arc<Queue>, receipt: &DeadLetterReceipt) {
-        let (attempt, mut removal) = (receipt.attempt, receipt.removal.clone());
+        let (mut attempt, mut removal) = (receipt.attempt, receipt.removal.clone());
         let Some(accepted) = receipt.take_partial_result() else {
             let outcome = match attempt.fallback {
                 Some(_) => RemovalReason::DefaultDeadLetterQueue,
@@ -102,6 +103,9 @@ impl Engine {
             DeadLetterWay::KeepUntilConfirmed => {
                 // Record the progress first, because the retry may start at once.
                 source.record_progress(&self.context, attempt.entry, progress, &accepted);
+                if !is_unreached {
+                    attempt.route = HeldRoute::refused_by(&removal.destinations);
+                }
                 self.hold_dead_letter(source, attempt, DeadLetterFailure::Refused);
             }
             _ if !accepted.is_empty() || progress.is_accepted() || progress.replied => {
@@ -126,6 +130,7 @@ impl Engine {
                     delivery_count: spare.delivery_count,
                     acquired_count: spare.acquired_count,
                     way: attempt.way,
+                    was_refused: false,
                     history: None,
                     progress,
                 };

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use broker_core::metadata::{Binding, Destination};
-use broker_core::{Timestamp, VhostName};
+use broker_core::queue::DEAD_LETTER_RETRY_MS;
+use broker_core::{Millis, Timestamp, VhostName};
 
 use super::default_queue::RETRY_DELAY;
-use super::{ONE_KEY, route_of_key};
 use crate::engine::Engine;
+use crate::log::held_route::HeldRoute;
 use crate::queue::Queue;
 use crate::queue::dead_letter::waits::DeadLetterWait::{
-    self, DefaultQueue, DiskSpace, Lease, Room, Target,
+    self, DefaultQueue, DiskSpace, Lease, Refusal, Room, Target,
 };
 
 /// When held dead letters are retried, in seconds after the last reconnect or lost leader. The later
@@ -46,6 +47,9 @@ impl Engine {
             self.end_wait(Target, |_, _| true);
         }
         self.end_wait(Lease, |_, _| self.has_lease());
+        self.end_wait(Refusal, |_, not_before| {
+            not_before <= now || not_before > now + Millis(DEAD_LETTER_RETRY_MS)
+        });
         // Each retry reads all that wait, so it must not follow every message that leaves.
         let is_due = |since: Timestamp| now.0.abs_diff(since.0) >= RETRY_DELAY.0;
         self.end_wait(DiskSpace, |_, since| {
@@ -92,13 +96,13 @@ impl Engine {
 
     /// Retries those that the default exchange may route to a new queue, which has no other binding.
     pub(in crate::engine) fn retry_for_queue(&self, vhost: &VhostName, name: &str) {
-        let own_route = route_of_key(name.as_bytes());
+        let own_route = HeldRoute::of_key(name.as_bytes());
         for source in self.held_sources_through(vhost, "") {
             let settings = self.settings_of(&source);
             if (settings.dead_letter_routing_key.as_deref()).is_some_and(|key| key != name) {
                 continue;
             }
-            let may_match = |route: u64| route == own_route || route & ONE_KEY == 0;
+            let may_match = |route| route == own_route || !matches!(route, HeldRoute::Key(_));
             self.with_queue(&source, |deferred| {
                 source.try_held_routes(&self.context, may_match, deferred)
             });

@@ -10,9 +10,10 @@ use broker_core::metadata::QueueId;
 use broker_core::queue::{EntryId, EntryState};
 use parking_lot::Mutex;
 
-use self::DeadLetterWait::{DefaultQueue, DiskSpace, Lease, Room, Target};
+use self::DeadLetterWait::{DefaultQueue, DiskSpace, Lease, Refusal, Room, Target};
 use super::DeadLetterJob;
 use crate::base::clock;
+use crate::log::held_route::HeldRoute;
 use crate::queue::context::QueueContext;
 use crate::queue::{Deferred, Queue, QueueState};
 
@@ -22,6 +23,7 @@ pub(crate) enum DeadLetterWait {
     Lease,
     DefaultQueue,
     Target,
+    Refusal,
     Room,
     DiskSpace,
 }
@@ -117,7 +119,7 @@ impl Queue {
     pub(crate) fn try_held_routes(
         self: &Arc<Self>,
         context: &QueueContext,
-        may_match: impl Fn(u64) -> bool,
+        may_match: impl Fn(HeldRoute) -> bool,
         deferred: &mut Deferred,
     ) {
         let samples = self.with_state(|state| {
@@ -162,6 +164,10 @@ impl Queue {
         wait: DeadLetterWait,
         deferred: &mut Deferred,
     ) {
+        if wait == Refusal {
+            context.waiting_sources.remove(wait, self.id);
+            return self.try_held_routes(context, HeldRoute::is_refused, deferred);
+        }
         if matches!(wait, Target | Room | DiskSpace) {
             // For `Target`, the queue stays listed until `report_held` releases it.
             if wait != Target {

@@ -274,10 +274,9 @@ impl PreparedPublish {
             priority: self.priority,
             published_at: now,
             expires_at: self.expiration.map(|span| now + span),
-            delivery_count: 0,
-            acquired_count: 0,
             has_delivery_time: self.has_delivery_time,
             is_moved: self.is_moved,
+            ..EntryMeta::default()
         }
     }
 }

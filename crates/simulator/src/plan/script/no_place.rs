@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Condition::{Arrivals, Confirms, Deaths, Deliveries, Failover};
+use super::Condition::{Arrivals, Confirms, Deaths, Deliveries, Failover, Messages};
 use super::Instruction::{self, Begin, Do, Expect, Use, Wait};
 use super::Script;
 use crate::history::Request::Delete;
@@ -12,7 +12,7 @@ use crate::plan::operations::Act::{
 };
 use crate::plan::operations::{CLIENT, LEADER};
 use crate::queues::Queue::{
-    self, ClassicJobs, DeadLetters, DefaultDeadLetters, PlainClassic, Work,
+    self, ClassicJobs, DeadLetters, DefaultDeadLetters, FullTarget, PlainClassic, Work,
 };
 use crate::queues::{Cause, LENGTH_LIMIT, Obstacle, PREFETCH, Source};
 
@@ -96,7 +96,7 @@ pub(super) fn all() -> Vec<Script> {
             ],
         )
         .with_default_queue_bytes(SMALL_QUEUE_BYTES),
-        // The dead letters of a classic queue that a full target refuses are kept.
+        // The dead letters of a classic queue enter a quorum queue beyond its limit, and stay there.
         script(
             "classic-dead-letters-to-full-target",
             Source {
@@ -108,8 +108,10 @@ pub(super) fn all() -> Vec<Script> {
                 &[
                     Do(LEADER, Publish(20)),
                     Expect(Confirms(20)),
-                    Use(DefaultDeadLetters),
-                    Expect(Arrivals(20 - LENGTH_LIMIT)),
+                    Expect(Deaths(20)),
+                    SETTLE,
+                    Use(FullTarget),
+                    Expect(Messages(LEADER, 20)),
                 ],
                 &FAILOVER,
             ],
