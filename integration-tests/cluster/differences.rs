@@ -2,8 +2,9 @@
 
 use std::cell::Cell;
 use std::ops::Range;
+use std::time::Duration;
 
-use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_soon};
+use integration_tests::{Channel, ConsumerSpec, Publication, QueueSpec, expect_after, expect_soon};
 
 use crate::backup::Archive;
 use crate::local_cluster::{NODES, SMALL, TestCluster, others};
@@ -14,6 +15,8 @@ const MESSAGES: usize = 300;
 const SEGMENT: &str = "segments/0000000000000000-00000001.segment";
 /// The size of the header of a segment's item, and of a frame of the checkpoint file.
 const HEADER_BYTES: usize = 32;
+/// The longest pause after a comparison that could not finish, as while all nodes start.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 fn names() -> impl Iterator<Item = String> {
     [QUEUE, FILLER].map(str::to_owned).into_iter()
@@ -319,7 +322,9 @@ fn the_only_copy_of_a_message_is_kept_and_reported() {
     lose(&cluster, 2, 100);
     cluster.restart(&[1, 2, 3]);
     let problems = |cluster: &TestCluster| cluster.http(1).problems("replica-differs");
-    expect_soon("a problem", &1, || problems(&cluster).len());
+    expect_after(RETRY_PAUSE_MAX, "a problem", &1, || {
+        problems(&cluster).len()
+    });
     let problem = problems(&cluster)[0].to_string();
     for part in ["rabbit-3@", "keeps 1 message of 'q'", "transfer_leadership"] {
         assert!(problem.contains(part), "{problem}");
@@ -363,7 +368,7 @@ fn a_dispute_is_backed_up_and_restored() {
     lose(&cluster, 2, 100);
     cluster.restart(&[1, 2, 3]);
     let path = cluster.node(3).data_dir().join("disputes.json");
-    expect_soon("a dispute", &true, || path.exists());
+    expect_after(RETRY_PAUSE_MAX, "a dispute", &true, || path.exists());
     let (archive, stored) = (Archive::new(), std::fs::read(&path).ok());
     archive.save(cluster.node(1));
     cluster.lose_disk(3);
