@@ -42,6 +42,10 @@ class Action:
     # The size of the largest message so far, with its properties.
     largest_bytes: int
 
+    def detail(self, name: str, default: str = "") -> str:
+        named = (word.partition("=") for word in self.details.split())
+        return next((value for key, _, value in named if key == name), default)
+
 
 class Actions:
     def __init__(self, observer: Observer) -> None:

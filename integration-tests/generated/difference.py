@@ -2,12 +2,13 @@
 
 import dataclasses
 import itertools
+import re
 from collections.abc import Iterator
 
 from actions import Action
 from client import Delivery
 from observer import Round
-from topology import Table, Topology
+from topology import LONG_MS, Table, Topology
 
 
 @dataclasses.dataclass(frozen=True)
@@ -82,6 +83,19 @@ class Difference:
             for way, delivery in action.ends:
                 if way in ways and action.topology.is_quorum(delivery.queue):
                     yield action, delivery
+
+    def published(self) -> int:
+        """Returns how many messages the program has published. Their numbers are consecutive."""
+        ranges = (re.match(r"\d+\.\.(\d+) ", each.details) for each in self.actions)
+        return max((int(numbers[1]) for numbers in ranges if numbers), default=0)
+
+    def has_expiry(self, queue: str) -> bool:
+        """Returns whether a message can have expired in this queue."""
+        return any(
+            action.topology.settings(queue).get("message-ttl", LONG_MS) < LONG_MS
+            or int(action.detail("expiration", str(LONG_MS))) < LONG_MS
+            for action in self.actions
+        )
 
     def counted_queues(self) -> Iterator[tuple[Action, dict[str, list[int]]]]:
         """Yields each action with RabbitMQ's counts of the queues after it."""

@@ -64,6 +64,9 @@ def may_be_full(action: Action, queue: str, ready: int, difference: Difference) 
         # Retries and pending dead letters count too, and no client sees how many there are.
         ended = difference.returns("nack", "reject", "recover", "close", "discard")
         ready += len({delivery.number for _, delivery in ended if delivery.queue == queue})
+    if difference.has_expiry(queue):
+        # They count until they are removed, and no client sees them ready.
+        ready = max(ready, difference.published() - 1)
     needed = {"max-length": ready + 1, "max-length-bytes": (ready + 1) * action.largest_bytes}
     return any(amount > settings.get(key, amount) for key, amount in needed.items())
 
@@ -194,12 +197,12 @@ def retries_in_order(difference: Difference) -> bool:
     )
 
 
-def expires_before_the_limit(difference: Difference) -> bool:
-    """After a requeue or a new limit, RabbitMQ applies the length limit before the TTL."""
+def expires_at_the_limit(difference: Difference) -> bool:
+    """Neither broker always applies the TTL or the length limit first."""
     pairs = difference.unequal_deliveries()
     return len(pairs) == len(difference.keys()) and all(
         theirs.get("message") == ours.get("message")
-        and (theirs.get(LAST_REASON), ours.get(LAST_REASON)) == ("maxlen", "expired")
+        and {theirs.get(LAST_REASON), ours.get(LAST_REASON)} == {"maxlen", "expired"}
         for theirs, ours in pairs
     )
 
@@ -237,16 +240,56 @@ def commits_to_a_deleted_queue(difference: Difference) -> bool:
     )
 
 
-def requeues_for_an_outranked_consumer(difference: Difference) -> bool:
-    """RabbitMQ overlooks the end of a channel whose single active consumer was stepping down."""
+def is_outranked(difference: Difference, queue: str) -> bool:
+    """Returns whether a channel has ended after a consumer has asked for the place of another."""
+    priorities: list[int] = []
+    for action in difference.actions:
+        if action.kind == "consume" and action.detail("queue") == queue:
+            priorities.append(int(action.detail("priority", "0")))
+        elif action.kind == "close" or any(way == "close" for way, _ in action.ends):
+            if priorities != sorted(priorities, reverse=True):
+                return True
+    return False
+
+
+def goes_on_after_an_outranked_consumer(difference: Difference) -> bool:
+    """RabbitMQ overlooks the end of a channel while a single active consumer is stepping down."""
+    return all(not theirs for theirs, _ in difference.unequal_deliveries()) and any(
+        difference.topology.is_quorum(queue)
+        and difference.topology.settings(queue).get("single-active-consumer")
+        and is_outranked(difference, queue)
+        and difference.surplus(queue) <= 0 <= difference.surplus_consumers(queue)
+        and difference.is_confined_to(queue)
+        for queue in difference.action.queues
+    )
+
+
+def expires_before_a_deletion(difference: Difference) -> bool:
+    """RabbitMQ drops the deliveries of an auto-delete queue's last consumer with the queue."""
+    ended = {delivery.queue for way, delivery in difference.action.ends if way == "close"}
     return any(
-        action is difference.action
-        and action.topology.settings(delivery.queue).get("single-active-consumer")
-        and difference.surplus(delivery.queue) <= 0
-        and difference.surplus_consumers(delivery.queue) > 0
-        and difference.is_confined_to(delivery.queue)
-        for action, delivery in difference.returns("close")
-    ) and any(each.kind == "consume" and "priority=" in each.details for each in difference.actions)
+        queue not in difference.expected.get("queues", ended)
+        and difference.has_expiry(queue)
+        and difference.is_confined_to(queue)
+        and all(difference.surplus(target) < 0 for target in difference.queues())
+        for queue in ended
+    )
+
+
+def counts_no_expired_message(difference: Difference) -> bool:
+    """RabbitMQ's quorum queues answer a get before they remove the expired messages behind it."""
+    pairs, queue = difference.unequal_deliveries(), difference.action.detail("queue")
+    return (
+        difference.action.kind == "get"
+        and difference.topology.is_quorum(queue)
+        and difference.has_expiry(queue)
+        and len(pairs) == len(difference.keys())
+        and all(
+            theirs | {"left": 0} == ours | {"left": 0}
+            and theirs.get("left", 0) > ours.get("left", 0)
+            for theirs, ours in pairs
+        )
+    )
 
 
 def refusing_targets(difference: Difference) -> Iterator[tuple[str, str]]:
@@ -296,11 +339,13 @@ RULES = [
     Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
     Rule("retry-order", "The order of delayed retries", retries_in_order),
-    Rule("death-reason", "The reason of a dead letter", expires_before_the_limit),
+    Rule("death-reason", "The reason of a dead letter", expires_at_the_limit),
     Rule("expiry-by-priority", "An expired message behind", expires_in_each_priority),
     Rule("commit-order", "The order of a commit's publishes", commits_in_order),
     Rule("commit-after-deletion", "A commit after the queue", commits_to_a_deleted_queue),
-    Rule("outranked-consumer", "A single active consumer", requeues_for_an_outranked_consumer),
+    Rule("outranked-consumer", "A single active consumer", goes_on_after_an_outranked_consumer),
+    Rule("expiry-at-deletion", "An auto-delete queue's last consumer", expires_before_a_deletion),
+    Rule("count-of-get", "The message count of `basic.get-ok`", counts_no_expired_message),
     Rule("dead-letter-overshoot", "Length limit of a quorum queue", overshoots_with_dead_letters),
     Rule("prompt-retry", "A full target has refused", retries_as_soon_as_there_is_room),
 ]
