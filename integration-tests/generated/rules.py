@@ -173,11 +173,12 @@ def keeps_the_acquired_count(difference: Difference) -> bool:
 
 
 def requeues_in_order(difference: Difference) -> bool:
-    """RabbitMQ requeues the deliveries of an ended channel one consumer or get after the other."""
+    """RabbitMQ requeues the deliveries of a channel one consumer or get after the other."""
+    nacked = ((difference.action, each) for way, each in difference.action.ends if way == "nack")
     return any(
         difference.concerns(delivery)
         and len({d.consumer or d.tag for _, d in action.ends if d.queue == delivery.queue}) > 1
-        for action, delivery in difference.returns("close", "recover")
+        for action, delivery in (*difference.returns("close", "recover"), *nacked)
     )
 
 
