@@ -26,6 +26,8 @@ class Rule:
     row: str | None
     explains: Callable[[Difference], bool] = lambda _: False
     amends: Callable[[Difference], Difference] = lambda difference: difference
+    # Whether two runs of RabbitMQ can differ in this way too.
+    is_race: bool = False
 
 
 def without_headers(seen: Round, headers: frozenset[str]) -> Round:
@@ -265,12 +267,12 @@ def goes_on_after_an_outranked_consumer(difference: Difference) -> bool:
     )
 
 
-def expires_before_a_deletion(difference: Difference) -> bool:
+def dead_letters_before_a_deletion(difference: Difference) -> bool:
     """RabbitMQ drops the deliveries of an auto-delete queue's last consumer with the queue."""
     ended = {delivery.queue for way, delivery in difference.action.ends if way == "close"}
     return any(
         queue not in difference.expected.get("queues", ended)
-        and difference.has_expiry(queue)
+        and (difference.has_expiry(queue) or difference.topology.has_length_limit(queue))
         and difference.is_confined_to(queue)
         and all(difference.surplus(target) < 0 for target in difference.queues())
         for queue in ended
@@ -340,12 +342,12 @@ RULES = [
     Rule("acquired-count", "`x-acquired-count` of a dead letter", keeps_the_acquired_count),
     Rule("requeue-order", "The order of requeued messages", requeues_in_order),
     Rule("retry-order", "The order of delayed retries", retries_in_order),
-    Rule("death-reason", "The reason of a dead letter", expires_at_the_limit),
+    Rule("death-reason", "The reason of a dead letter", expires_at_the_limit, is_race=True),
     Rule("expiry-by-priority", "An expired message behind", expires_in_each_priority),
     Rule("commit-order", "The order of a commit's publishes", commits_in_order),
     Rule("commit-after-deletion", "A commit after the queue", commits_to_a_deleted_queue),
     Rule("outranked-consumer", "A single active consumer", goes_on_after_an_outranked_consumer),
-    Rule("expiry-at-deletion", "An auto-delete queue's last consumer", expires_before_a_deletion),
+    Rule("last-consumer", "An auto-delete queue's last consumer", dead_letters_before_a_deletion),
     Rule("count-of-get", "The message count of `basic.get-ok`", counts_no_expired_message),
     Rule("dead-letter-overshoot", "Length limit of a quorum queue", overshoots_with_dead_letters),
     Rule("prompt-retry", "A full target has refused", retries_as_soon_as_there_is_room),

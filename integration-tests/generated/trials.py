@@ -23,8 +23,9 @@ class Trials:
         summary: report.Summary,
     ) -> None:
         self.rabbitmq, self.summary = rabbitmq, summary
-        # RabbitMQ is held against itself without any rule.
-        self.targets, self.rules = (targets, rules) if targets or not rabbitmq else ([rabbitmq], [])
+        self.targets, self.rules = targets, rules
+        if rabbitmq and not targets:
+            self.targets, self.rules = [rabbitmq], [rule for rule in rules if rule.is_race]
         # For each kind of failure, its shortest program.
         self._failures: dict[str, tuple[Case, Target]] = {}
 
