@@ -79,6 +79,8 @@ pub(crate) enum Excuse {
     UnwritableFile,
     /// It is lost if it "matches no queue" (`docs/guarantees.md`), as while its queue is being declared again.
     MissingQueue,
+    /// It is given up at once by a home that fails, and so has no node to wait for (`crates/broker/flow-control.md`).
+    FailedHome,
     /// A node that is cut off, or has blocked them until the hold timeout, closes its publishers
     /// (`docs/reference/clustering.md`, "Silent nodes").
     ClosedInFault,

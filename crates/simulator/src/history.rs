@@ -351,6 +351,8 @@ pub(crate) enum Event {
     GroupShrinks,
     /// A thread was preempted for this long between assigning a message and sending it, which it does now.
     DispatchedLate(Duration),
+    /// The process of this node ends with an error, such as a failed write.
+    FatalError(u64),
     /// This node has found an unreadable write at the end of its journal.
     UnreadableTail(u64),
     /// This node has given up a log entry with the message, which goes to the default dead-letter queue.
@@ -501,6 +503,7 @@ impl fmt::Display for Record {
             Event::DiskFull(node) => write!(f, "node {node} cannot write"),
             Event::LinksDelayed(delay) => write!(f, "links are delayed by {delay:?}"),
             Event::LacksLease(node) => write!(f, "node {node} has no lease"),
+            Event::FatalError(node) => write!(f, "node {node} ends with an error"),
             Event::UnreadableTail(node) => write!(f, "node {node} has an unreadable tail"),
             Event::RolledBack(node, message) => write!(f, "node {node} rolls back m{message}"),
             Event::DispatchedLate(time) => {

@@ -228,13 +228,17 @@ impl Publish<'_> {
                 )?;
                 // The last sign of life precedes the fault.
                 let since = (at + NOTICE_TIME).saturating_sub(NODE_TIMEOUT);
+                // A home whose own write has failed has no other node to wait for.
+                let is_failed_home = !timeline.is_deposed(given_up.node, queue, at)
+                    && timeline.has_fatal_error(given_up.node, time.start..at + NOTICE_TIME);
                 require(
                     !self.is_classic(queue)
                         || timeline
                             .queues
                             .switched_at(queue)
                             .is_some_and(|switch| switch < at)
-                        || timeline.has_fault_besides_alarms(since..since),
+                        || timeline.has_fault_besides_alarms(since..since)
+                        || timeline.excuses(Excuse::FailedHome, is_failed_home),
                     "its queue's node had not been away that long",
                 )
             }

@@ -109,6 +109,8 @@ pub(super) struct Timeline {
     pub(super) queues: QueueLog,
     /// When the process of a node ended.
     exits: Vec<(Duration, u64)>,
+    /// When it began to end with an error.
+    fatal_errors: Vec<(Duration, u64)>,
     /// When a node began an orderly stop.
     stops: Vec<(Duration, u64)>,
     /// When such a stop succeeded.
@@ -237,6 +239,7 @@ impl Timeline {
                     .and_modify(|own| own.closing = at),
             ),
             Event::Closed(id) => drop(self.connections.entry(id).and_modify(|own| own.closed = at)),
+            Event::FatalError(node) => self.fatal_errors.push((at, node)),
             Event::Stopping(node) => self.stops.push((at, node)),
             Event::Stopped(node) => {
                 self.stopped.push((at, node));

@@ -117,6 +117,7 @@ impl Process {
     }
 
     fn record_failure(&self, failure: &Failure) {
+        history::record(Event::FatalError(self.number));
         let is_tail = |record: &Record| matches!(record.event, Event::UnreadableTail(_));
         let faults = Circumstances {
             has_failed_sync: self.disk.take_failed_sync(),

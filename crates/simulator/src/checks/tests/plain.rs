@@ -129,6 +129,20 @@ fn messages_wait_for_an_absent_home_in_order_and_their_publisher_stays() {
 }
 
 #[test]
+fn a_home_gives_up_its_own_messages_only_if_it_fails() {
+    let queue = Queue::PlainClassic;
+    let given_up = |home, end| {
+        let placed = History::of(queue).then(Event::Placed(queue, Place::Node(home)));
+        let published = placed.fault(home).plain(1);
+        published.given_up(1, QueueUnreachable).then(end)
+    };
+    given_up(1, Event::FatalError(1)).violates(&[]);
+    given_up(1, Event::Ended(1)).violates(&[Check::GivenUp]);
+    given_up(1, Event::FatalError(2)).violates(&[Check::GivenUp]);
+    given_up(3, Event::FatalError(1)).violates(&[Check::GivenUp]);
+}
+
+#[test]
 fn a_job_is_removed_only_with_its_result() {
     let removed = |history: History| {
         history

@@ -135,6 +135,12 @@ impl Timeline {
         losses.any(|(at, own)| *own == node && time.contains(at))
     }
 
+    /// Returns whether the node has had a fatal error in this time.
+    pub(in crate::checks) fn has_fatal_error(&self, node: u64, time: Range<Duration>) -> bool {
+        let mut errors = self.fatal_errors.iter();
+        errors.any(|(at, own)| *own == node && time.contains(at))
+    }
+
     /// Returns whether the node has begun an orderly stop in this time.
     pub(in crate::checks) fn has_stop(&self, node: u64, time: Range<Duration>) -> bool {
         let mut stops = self.stops.iter();
