@@ -122,6 +122,8 @@ pub(crate) enum Excuse {
     StallInFault,
     /// "A node whose disk fails a write stops" (`docs/guarantees.md`).
     FailedWrite,
+    /// A start needs free space, and a stop does not wait for it (`crates/broker/disk-rules.md`).
+    NoSpace,
     /// A node whose history has diverged "restarts itself" (`docs/reference/recovery.md`).
     Divergence,
     /// The number of groups "cannot be lowered" (`docs/reference/clustering.md`).

@@ -601,8 +601,8 @@ fn an_excuse_counts_only_where_a_check_would_fail_without_it() {
     );
     let recorded = disturbed()
         .then(Event::Drained)
-        .then(Event::Excused(Excuse::FailedWrite));
-    assert_eq!(excuses(recorded), [(Excuse::FailedWrite, 1)]);
+        .then(Event::Excused(Excuse::NoSpace));
+    assert_eq!(excuses(recorded), [(Excuse::NoSpace, 1)]);
 }
 
 #[test]

@@ -290,6 +290,12 @@ impl SimulatedDisk {
             .with(|state| std::mem::take(&mut state.has_failed_sync))
     }
 
+    /// Returns whether a write may find no space.
+    pub(crate) fn may_be_full(&self) -> bool {
+        self.0
+            .with(|state| state.is_full || state.size_bytes.is_some())
+    }
+
     /// Frees the files without a name, as the end of their process does.
     pub(crate) fn close_files(&self) {
         self.0.with(|state| state.unnamed.clear());

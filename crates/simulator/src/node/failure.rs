@@ -30,6 +30,8 @@ impl fmt::Display for Failure {
 /// What the faults have done to that process.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Circumstances {
+    /// Whether its disk may have been full when it began to start or to stop, or when it failed.
+    pub(super) lacks_space: bool,
     pub(super) has_failed_sync: bool,
     pub(super) lacks_groups: bool,
     /// Whether any node has had an unreadable tail. Only a majority that has passed over one may make a member roll back.
@@ -51,6 +53,7 @@ pub(super) fn judge(node: u64, failure: &Failure, faults: Circumstances) -> Resu
         {
             Excuse::TooFewGroups
         }
+        Start(_) | Stop(OpenError::Storage(_)) if faults.lacks_space => Excuse::NoSpace,
         Start(_) | Running(_) | Stop(_) if faults.has_failed_sync => Excuse::FailedWrite,
         _ => return Err((Check::FatalStop, format!("node {node} failed: {failure}"))),
     })
@@ -65,6 +68,7 @@ mod tests {
     fn a_failure_needs_the_fault_that_belongs_to_its_kind_whatever_its_text() {
         let misleading = || "history has diverged in a.segment: no storage space".to_owned();
         let faults = Circumstances {
+            lacks_space: true,
             lacks_groups: true,
             has_unreadable_tail: true,
             ..Circumstances::default()

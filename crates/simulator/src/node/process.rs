@@ -92,6 +92,7 @@ impl Process {
     pub(super) async fn main(&self, options: BrokerOptions) {
         STOPPING.with(|nodes| nodes.remove(&self.number));
         tokio::time::sleep(rand::random_range(Duration::ZERO..START_TIME_MAX)).await;
+        let mut was_full = self.disk.may_be_full();
         // Declared here, so that the broker outlives the wait below.
         let broker;
         let ended = match self.open(options).await {
@@ -101,13 +102,16 @@ impl Process {
                 let own = Some(broker.clone());
                 self.control.opened.with(|opened| *opened = own);
                 match self.serve(&broker).await {
-                    Ok(links) => self.stop(&broker, links).await.map_err(Failure::Stop),
+                    Ok(links) => {
+                        was_full = self.disk.may_be_full();
+                        self.stop(&broker, links).await.map_err(Failure::Stop)
+                    }
                     Err(failure) => Err(failure),
                 }
             }
         };
         if let Err(failure) = ended {
-            self.record_failure(&failure);
+            self.record_failure(&failure, was_full);
             if matches!(failure, Failure::Start(_)) {
                 tokio::time::sleep(RESTART_DELAY).await;
             }
@@ -116,10 +120,11 @@ impl Process {
         std::future::pending().await
     }
 
-    fn record_failure(&self, failure: &Failure) {
+    fn record_failure(&self, failure: &Failure, was_full: bool) {
         history::record(Event::FatalError(self.number));
         let is_tail = |record: &Record| matches!(record.event, Event::UnreadableTail(_));
         let faults = Circumstances {
+            lacks_space: was_full || self.disk.may_be_full(),
             has_failed_sync: self.disk.take_failed_sync(),
             lacks_groups: self.lacks_groups,
             has_unreadable_tail: history::read(|records| records.iter().any(is_tail)),
