@@ -230,7 +230,7 @@ impl Publish<'_> {
                 let since = (at + NOTICE_TIME).saturating_sub(NODE_TIMEOUT);
                 // A home whose own write has failed has no other node to wait for.
                 let is_failed_home = !timeline.is_deposed(given_up.node, queue, at)
-                    && timeline.has_fatal_error(given_up.node, time.start..at + NOTICE_TIME);
+                    && timeline.has_fatal_error(given_up.node, self.entry.at..at + NOTICE_TIME);
                 require(
                     !self.is_classic(queue)
                         || timeline
