@@ -65,8 +65,8 @@ fn delay_all(channel: &Channel) {
 
 #[track_caller]
 fn expect_one_copy_in_each_target(channel: &Channel) {
-    assert_eq!(channel.take_retried("fan", "full", TEXTS.len()), TEXTS);
-    assert_eq!(channel.take_retried("fan", "audit", TEXTS.len()), TEXTS);
+    assert_eq!(channel.take_soon("full", TEXTS.len()), TEXTS);
+    assert_eq!(channel.take_soon("audit", TEXTS.len()), TEXTS);
 }
 
 /// Moves the messages of `source`, and returns how many were moved and how many refused.
@@ -104,12 +104,12 @@ fn a_retried_message_enters_a_history_once() {
     channel.declare_exchange(&ExchangeSpec::durable("history", "x-recent-history"));
     channel.call(&exchange_bind("history", "fan", ""));
     delay_all(&channel);
-    assert_eq!(channel.take_retried("fan", "full", TEXTS.len()), TEXTS);
+    assert_eq!(channel.take_soon("full", TEXTS.len()), TEXTS);
     // Unbind, so that the retry of a still unconfirmed message cannot reach the new queue.
     channel.call(&exchange_unbind("history", "fan", ""));
     channel.declare(&QueueSpec::durable("late"));
     channel.bind("late", "history", "");
-    assert_eq!(channel.take_retried("fan", "late", TEXTS.len()), TEXTS);
+    assert_eq!(channel.take_soon("late", TEXTS.len()), TEXTS);
 }
 
 #[test]
@@ -143,10 +143,7 @@ fn a_dead_letter_that_one_target_has_reaches_the_other_after_a_crash() {
     while let Some(delivery) = channel.get("source") {
         channel.discard(&delivery);
     }
-    assert_eq!(
-        channel.take_retried("fan", "full", 5),
-        ["a", "b", "c", "d", "filler"]
-    );
+    assert_eq!(channel.take_soon("full", 5), ["a", "b", "c", "d", "filler"]);
 }
 
 #[test]

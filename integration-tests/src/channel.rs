@@ -452,27 +452,11 @@ impl Channel {
             .collect()
     }
 
-    /// Takes `count` messages from a queue that refused them at first, and returns their sorted
-    /// texts. Binds the exchange that they come from meanwhile, which makes the broker retry.
-    #[track_caller]
-    pub fn take_retried(&self, exchange: &str, queue: &str, count: usize) -> Vec<String> {
-        self.take_while_doing(queue, count, || {
-            self.call(&request::exchange_bind(exchange, exchange, "retry"));
-            self.call(&request::exchange_unbind(exchange, exchange, "retry"));
-        })
-    }
-
     /// Takes `count` messages as they arrive, and returns their sorted texts.
     #[track_caller]
     pub fn take_soon(&self, queue: &str, count: usize) -> Vec<String> {
-        self.take_while_doing(queue, count, || {})
-    }
-
-    #[track_caller]
-    fn take_while_doing(&self, queue: &str, count: usize, action: impl Fn()) -> Vec<String> {
         let texts = std::cell::RefCell::new(Vec::new());
         expect_soon(&format!("messages taken from {queue}"), &count, || {
-            action();
             let mut texts = texts.borrow_mut();
             texts.extend(self.take_all(queue));
             texts.len()
