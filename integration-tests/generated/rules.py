@@ -295,8 +295,8 @@ def counts_no_expired_message(difference: Difference) -> bool:
     )
 
 
-def refusing_targets(difference: Difference) -> Iterator[tuple[str, str]]:
-    """Yields each queue with `at-least-once` and a target of it that may have refused a message."""
+def refusing_targets(difference: Difference) -> Iterator[str]:
+    """Yields the queues that may have refused an `at-least-once` dead letter."""
     for action, queues in difference.counted_queues():
         topology = action.topology
         for source in queues:
@@ -305,7 +305,7 @@ def refusing_targets(difference: Difference) -> Iterator[tuple[str, str]]:
             for target in queues.keys() & topology.with_targets(source) - {source}:
                 refuses = topology.settings(target).get("overflow", "drop-head") != "drop-head"
                 if refuses and may_be_full(action, target, queues[target][0], difference):
-                    yield source, target
+                    yield target
 
 
 def overshoots_with_dead_letters(difference: Difference) -> bool:
@@ -313,14 +313,14 @@ def overshoots_with_dead_letters(difference: Difference) -> bool:
         difference.topology.is_quorum(target)
         and difference.surplus(target) > 0
         and difference.is_confined_to(target)
-        for _, target in refusing_targets(difference)
+        for target in refusing_targets(difference)
     )
 
 
 def retries_as_soon_as_there_is_room(difference: Difference) -> bool:
     return any(
         difference.surplus(target) < 0 and difference.is_confined_to(target)
-        for _, target in refusing_targets(difference)
+        for target in refusing_targets(difference)
     )
 
 
